@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use agent_base::board_token::policy_name;
 use agent_core::wire::channel::ROLE;
 use serde_json::Value;
 
@@ -55,20 +56,6 @@ impl BoardAcls {
         own.sort_by_key(|token| std::cmp::Reverse(token["CreateIndex"].as_u64()));
         own
     }
-}
-
-/// Returns the name of a board's policy. Node names ignore case, and may contain bytes that policy names may not.
-pub fn policy_name(board: &str) -> String {
-    let escape = |byte: u8| match byte {
-        b'-' | b'0'..=b'9' | b'a'..=b'z' => char::from(byte).to_string(),
-        _ => format!("_{byte:02x}"),
-    };
-    format!("{ROLE}-{}", board.to_ascii_lowercase().bytes().map(escape).collect::<String>())
-}
-
-/// Whether this is a [`policy_name`].
-pub fn is_policy_name(name: &str) -> bool {
-    name.strip_prefix(ROLE).is_some_and(|board| board.starts_with('-'))
 }
 
 /// Returns the description of a board's policy and token.
@@ -125,12 +112,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn policy_names_differ_if_node_names_do() {
-        assert_eq!([policy_name("Oven-1"), policy_name("oven-1")], ["lictor-board-oven-1"; 2]);
-        assert_eq!([policy_name("a.b"), policy_name("a_b")], ["lictor-board-a_2eb", "lictor-board-a_5fb"]);
-    }
 
     #[test]
     fn a_token_of_a_board_has_its_policy_and_the_role() {

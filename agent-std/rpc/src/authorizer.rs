@@ -119,7 +119,7 @@ pub trait Authorizer: Send + Sync + 'static {
         None
     }
 
-    /// Whether the token has the role or the policy of a board. Only servers know that.
+    /// Whether the token has the role or the policy of a board.
     fn is_of_board(&self) -> bool {
         false
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use agent_base::{
     acl_template::Template,
+    board_token,
     model::{AclNodeIdentity, AclPolicy, AclRole, AclServiceIdentity, AclTemplatedPolicy, AclToken},
     site,
 };
@@ -24,8 +25,8 @@ pub struct TokenRules {
     /// The site that one of its roles binds it to. Of several, the first in the alphabet counts. Only servers apply it,
     /// because it takes the catalog.
     pub site: Option<String>,
-    /// See [`Authorizer::is_of_board`](crate::authorizer::Authorizer::is_of_board).
-    pub is_of_board: bool,
+    /// Whether one of its roles is that of boards.
+    pub has_board_role: bool,
 }
 
 impl TokenRules {
@@ -39,12 +40,19 @@ impl TokenRules {
         };
         add(&token.service_identities, &token.node_identities, &token.templated_policies);
         let mut sites = Vec::new();
+        let mut has_board_role = false;
         for role in roles {
             add(&role.service_identities, &role.node_identities, &role.templated_policies);
             sites.extend(site::of_role(&role.name).map(str::to_ascii_lowercase));
+            has_board_role |= board_token::is_role_name(&role.name);
         }
-        all.site = sites.into_iter().min();
-        all
+        TokenRules { site: sites.into_iter().min(), has_board_role, ..all }
+    }
+
+    /// Whether the token has the role or the policy of a board.
+    pub(super) fn is_of_board(&self) -> bool {
+        let mut names = self.policies.iter().filter_map(|rules| rules.name.as_deref());
+        self.has_board_role || names.any(board_token::is_policy_name)
     }
 
     /// Returns the rules of the identities and templated policies that are valid in `datacenter`.

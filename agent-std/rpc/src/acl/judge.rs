@@ -117,7 +117,7 @@ impl RuleAuthorizer {
             snapshot,
             on_call,
             may_all: false,
-            is_of_board: parts.is_of_board,
+            is_of_board: parts.is_of_board(),
             after_transition,
         };
         judge.may_all = [Question::Acl(Access::Write)]

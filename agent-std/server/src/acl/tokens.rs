@@ -17,8 +17,6 @@ use agent_base::{
     sync::{lock, read_lock, write_lock},
 };
 use agent_config::{Acl, AclDefault, AclDown, Settings, secret::Secret};
-use agent_core::wire::channel::ROLE;
-use agent_health::board_acls;
 use agent_rpc::{
     RpcError,
     acl::{NOT_FOUND, RuleAuthorizer, Rules, TokenRules, has_ended},
@@ -192,8 +190,6 @@ impl ServerTokens {
         policies.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         policies.dedup_by(|a, b| a.id == b.id);
         let mut parts = TokenRules::without_policies(token, roles.iter().map(|role| &***role));
-        parts.is_of_board = roles.iter().any(|role| role.name.eq_ignore_ascii_case(ROLE))
-            || policies.iter().any(|policy| board_acls::is_policy_name(&policy.name));
         let is_bare = policies.is_empty() && parts.services.is_empty() && parts.nodes.is_empty();
         for policy in policies.into_iter().filter(|policy| self.is_here(policy)) {
             if let Some(known) = rules.get(&policy.id) {

@@ -3,10 +3,11 @@
 use std::{collections::HashMap, net::IpAddr, num::NonZeroU32, sync::Mutex, time::Duration};
 
 use agent_base::{
+    board_token,
     model::{AclToken, DcRequest, GoTime, TokenIndexReply},
     sync::lock,
 };
-use agent_core::wire::channel::{KEY_ID, Keys, ROLE, Refusal};
+use agent_core::wire::channel::{KEY_ID, Keys, Refusal};
 use agent_health::remote::revoked_key;
 use agent_rpc::{
     Rpc,
@@ -160,5 +161,5 @@ fn key<'a>(acl: &'a AclTables, secret: &str) -> Option<&'a AclToken> {
 
 fn has_role(acl: &AclTables, token: &AclToken) -> bool {
     let mut roles = token.roles.iter().flatten().filter_map(|link| acl.roles.get(&link.id));
-    token.secret_id != ANONYMOUS_SECRET && roles.any(|role| role.name.eq_ignore_ascii_case(ROLE))
+    token.secret_id != ANONYMOUS_SECRET && roles.any(|role| board_token::is_role_name(&role.name))
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+pub use agent_base::board_token::policy_name;
 use agent_base::{site, text::is_uuid};
 use agent_core::wire::channel::ROLE;
 pub use agent_health::board_acls::{
-    BoardAcls, description, has_role, is_rotating, is_unconfirmed, links, policy_name, policy_path, token_path,
+    BoardAcls, description, has_role, is_rotating, is_unconfirmed, links, policy_path, token_path,
     unconfirmed_description,
 };
 use serde_json::{Value, json};

@@ -96,7 +96,8 @@ fn it_takes_the_right_to_the_service_and_no_board_has_it() -> Result<()> {
 #[test]
 fn a_board_cannot_give_a_check_to_the_agent_of_a_server() -> Result<()> {
     const SERVICE_ROUTE: &str = "/v1/agent/service/register";
-    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (mut cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    cluster.add_clients(1, &[], &json!({}))?;
     let server = &cluster.servers[0];
     let put = |path: &str, token: &str, body: &Value| server.request("PUT", path, token, &body.to_string());
     let new_token = |policy: &str, roles: &[&str]| -> Result<String> {
@@ -126,7 +127,9 @@ fn a_board_cannot_give_a_check_to_the_agent_of_a_server() -> Result<()> {
     for other in [program, of_machines, new_token("thermo", &["lictor-site-north"])?] {
         put(SERVICE_ROUTE, &other, &with_request)?;
     }
-    wait::until("a request", SETTLE_TIMEOUT, || wait::check(!page.requests().is_empty(), String::new))
+    wait::until("a request", SETTLE_TIMEOUT, || wait::check(!page.requests().is_empty(), String::new))?;
+    // A client may have the token of a board for its own checks.
+    cluster.clients[0].request("PUT", SERVICE_ROUTE, &by_role, &with_request.to_string()).map(drop)
 }
 
 #[test]

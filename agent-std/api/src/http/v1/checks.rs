@@ -105,7 +105,7 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     let node = Resource::Node(&api.settings.node_name);
     may_write(may, service.as_ref().map_or(node, |service| Resource::Service(&service.service)))?;
     if check.kind.is_periodic() {
-        may_run_check(may)?;
+        may_run_check(api, may)?;
     }
     if !check.service_id.is_empty() && service.is_none() {
         return Err(HttpError::new(500, format!("ServiceID {:?} does not exist", check.service_id)));

@@ -155,8 +155,8 @@ pub(super) fn may_write(may: &dyn Authorizer, resource: Resource<'_>) -> Result<
 
 /// Returns an error if this is a server, and the token is a board's: the check could send requests to any address.
 /// A token that writes all nodes passes, because machines may share it.
-pub(super) fn may_run_check(may: &dyn Authorizer) -> Result<(), HttpError> {
-    if may.is_of_board() && !may.allows(Access::Write, Resource::Node("")) {
+pub(super) fn may_run_check(api: &Api, may: &dyn Authorizer) -> Result<(), HttpError> {
+    if api.settings.server && may.is_of_board() && !may.allows(Access::Write, Resource::Node("")) {
         return Err(HttpError::new(403, "Permission denied: the token of a board cannot make a server run a check"));
     }
     Ok(())

@@ -188,7 +188,7 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     may_register(api, may, &service).await?;
     // A sidecar has a TCP check by default.
     if service.sidecar.is_some() || service.checks.iter().any(|check| check.kind.is_periodic()) {
-        may_run_check(may)?;
+        may_run_check(api, may)?;
     }
     match service.sidecar.as_deref() {
         Some(sidecar) if sidecar.token.is_empty() => may_register(api, may, sidecar).await?,

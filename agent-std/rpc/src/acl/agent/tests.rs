@@ -26,6 +26,8 @@ struct State {
     /// How long each answer takes.
     delay: Duration,
     rules: &'static str,
+    role_name: &'static str,
+    policy_name: &'static str,
 }
 
 impl Caller for Servers {
@@ -42,12 +44,14 @@ impl Caller for Servers {
                 Ok(json!({"Token": {"AccessorID": "a", "SecretID": "s", "Roles": [{"ID": "r"}]}}))
             }
             "ACL.TokenRead" => Ok(json!({"Token": null})),
-            "ACL.RoleResolve" => Ok(json!({"Roles": [{"ID": "r", "Policies": [{"ID": "p"}, {"ID": "q"}]}]})),
+            "ACL.RoleResolve" => {
+                Ok(json!({"Roles": [{"ID": "r", "Name": state.role_name, "Policies": [{"ID": "p"}, {"ID": "q"}]}]}))
+            }
             "ACL.PolicyResolve" => {
                 assert_eq!(args["PolicyIDs"], json!(["p", "q"]));
                 let elsewhere =
                     json!({"ID": "q", "Name": "q", "Rules": "operator = \"write\"", "Datacenters": ["dc2"]});
-                Ok(json!({"Policies": [{"ID": "p", "Name": "p", "Rules": state.rules}, elsewhere]}))
+                Ok(json!({"Policies": [{"ID": "p", "Name": state.policy_name, "Rules": state.rules}, elsewhere]}))
             }
             other => panic!("{other}"),
         };
@@ -280,5 +284,18 @@ async fn a_server_that_lags_does_not_refuse_a_new_token() {
         let (tokens, servers) = start("extend-cache");
         servers.0.lock().unwrap().lag = Some(lag);
         assert_eq!(reads(&tokens, "s").await, Ok(true), "{lag:?}");
+    }
+}
+
+/// A follower looks a token up in the same way if it has not stored it yet.
+#[tokio::test(start_paused = true)]
+async fn the_token_of_a_board_is_known_by_its_role_or_its_policy() {
+    for (role, policy, is_of_board) in
+        [("Lictor-Board", "p", true), ("r", "lictor-board-oven", true), ("lictor-boards", "lictor-boardroom", false)]
+    {
+        let (tokens, servers) = start("extend-cache");
+        servers.0.lock().unwrap().role_name = role;
+        servers.0.lock().unwrap().policy_name = policy;
+        assert_eq!(tokens.resolve("s").await.unwrap().is_of_board(), is_of_board, "{role}, {policy}");
     }
 }
