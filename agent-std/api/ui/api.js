@@ -91,6 +91,28 @@ export function applyTheme() {
   else delete document.documentElement.dataset.theme;
 }
 
+/** Milliseconds that a read waits for the start of its response. A blocking query of `live.js` takes up to 55 s. */
+const READ_LIMIT = 70_000;
+
+/**
+ * Like `fetch`, but a read fails after `READ_LIMIT`: a machine that hangs or loses its power does not close its connections.
+ * A write has no limit, because the agent may still carry it out.
+ * @param {string} url @param {RequestInit} options
+ */
+async function fetchInTime(url, options) {
+  if (options.method !== 'GET') return fetch(url, options);
+  const request = new AbortController();
+  const abort = () => request.abort();
+  const timer = setTimeout(abort, READ_LIMIT);
+  options.signal?.addEventListener('abort', abort);
+  try {
+    return await fetch(url, { ...options, signal: request.signal });
+  } finally {
+    clearTimeout(timer);
+    options.signal?.removeEventListener('abort', abort);
+  }
+}
+
 /**
  * @typedef {{value: any, index: number, leader: boolean, contact: number, date: number}} Answer
  *   `value`: null after a 404; `leader`: whether there is a leader; `contact`: milliseconds since the server last heard from the
@@ -117,7 +139,7 @@ export async function call(path, query = {}, { method = 'GET', body, signal, mis
   if (!isText) headers['Content-Type'] = 'application/json';
   let response, text;
   try {
-    response = await fetch(`/v1/${path}${search && `?${search}`}`, {
+    response = await fetchInTime(`/v1/${path}${search && `?${search}`}`, {
       method,
       headers,
       signal,

@@ -6,6 +6,7 @@ import { Failure, call } from './api.js';
 const HIDDEN = 5000;
 /** Browsers open at most 6 connections to one address. If more pages than this are visible, they poll instead of blocking. */
 const WAITING_PAGES = 3;
+/** Milliseconds between the requests of a page that polls. A page that blocks never pauses for longer. */
 const POLL = 5000;
 
 /** @param {number} milliseconds @param {AbortSignal} signal */
@@ -91,8 +92,9 @@ export function follow(path, query, onAnswer, onFailure, fresh = {}) {
         index = answer.index < index ? 0 : answer.index;
         failures = 0;
         onAnswer(answer);
-        // If the data changes all the time, requests and drawing may only take a tenth of the time.
-        pause = isCrowded() ? POLL : Math.max(1000, 10 * cost);
+        // If the data changes all the time, requests and drawing should only take a tenth of the time. But the page shows no
+        // failure that begins during the pause, so the pause has a limit.
+        pause = isCrowded() ? POLL : Math.min(Math.max(1000, 10 * cost), POLL);
         // Measure again after a slow read: the machine may only have been busy for a moment.
         measures = waits && pause > 1000;
       } catch (error) {

@@ -1,6 +1,6 @@
 //! The web UI while its agent or the cluster fails, or contains hostile texts. Each state has a message of its own.
 
-use std::{fs, net::TcpStream};
+use std::{fs, net::TcpStream, thread, time::Duration};
 
 use agent_tests::{
     browser::{Browser, register, server, wait_for_history},
@@ -47,6 +47,45 @@ fn a_slow_agent_is_waited_for() {
     agent.resume().unwrap();
     browser.sees(&["1 node", "lictor-1"]).unwrap();
     browser.ends_well(&agent.http, &[]).unwrap();
+}
+
+#[test]
+fn a_slow_answer_does_not_hold_back_the_next_change() {
+    /// Ten times this is longer than [`Browser::sees`] waits.
+    const SLOW: Duration = Duration::from_secs(5);
+    let mut agent = server(&json!({})).unwrap();
+    register(&agent.http, "n1", "passing", "").unwrap();
+    let browser = Browser::start().unwrap();
+    browser.open(&agent.http, "/ui/dc1/nodes").unwrap();
+    browser.sees(&["2 nodes"]).unwrap();
+    agent.pause().unwrap();
+    browser.click("Overview").unwrap();
+    thread::sleep(SLOW);
+    agent.resume().unwrap();
+    browser.sees(&["All checks pass."]).unwrap();
+    register(&agent.http, "n1", "critical", "refused").unwrap();
+    browser.sees(&["0 of 1 healthy", "refused"]).unwrap();
+    browser.ends_well(&agent.http, &[]).unwrap();
+}
+
+/// A machine that hangs or loses its power does not close its connections.
+#[test]
+#[ignore = "it waits for more than a minute"]
+fn a_page_is_not_live_for_ever_if_its_agent_is_silent() {
+    /// The limit of a request in `api.js`, and time for a busy machine.
+    const LIMIT: Duration = Duration::from_secs(70 + 30);
+    let mut agent = server(&json!({})).unwrap();
+    register(&agent.http, "n1", "passing", "").unwrap();
+    let browser = Browser::start().unwrap();
+    browser.open(&agent.http, "/ui/dc1/overview").unwrap();
+    browser.sees(&["● live", "All checks pass."]).unwrap();
+    agent.pause().unwrap();
+    wait::until("the page to give up", LIMIT, || browser.sees(&["connection lost", "Last updated"])).unwrap();
+    agent.resume().unwrap();
+    browser.sees(&["● live"]).unwrap();
+    register(&agent.http, "n1", "critical", "refused").unwrap();
+    browser.sees(&["0 of 1 healthy", "refused"]).unwrap();
+    browser.ends_well(&agent.http, FAILED).unwrap();
 }
 
 #[test]
