@@ -98,10 +98,10 @@ fn damage(vector: &Value) {
 }
 
 fn damage_bytes(bytes: &[u8], keys: &[Key], udp: bool) {
-    // Decoding a large stream once per byte takes minutes. So only every 31st byte of it is damaged, unless this is a
-    // long run (`cargo xtask test --long`).
+    // Decoding a large stream once per byte takes minutes. So at most 256 places of a vector are damaged, unless this is
+    // a long run (`cargo xtask test --long`).
     let long = std::env::var_os("LICTOR_LONG").is_some();
-    let step = if bytes.len() > 4096 && !long { 31 } else { 1 };
+    let step = if long { 1 } else { 1 + bytes.len() / 256 };
     for at in (0..bytes.len()).step_by(step) {
         survive(&bytes[..at], keys, udp);
         let mut bad = bytes.to_vec();

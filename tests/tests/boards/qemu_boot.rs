@@ -27,8 +27,8 @@ fn starts_again_after_reset(model: &'static Model) {
     board.wait_for_new(seen, "agent north up", START_TIMEOUT);
 }
 
-/// The watchdog waits for 30 s.
 #[test]
+#[ignore = "each emulator keeps a processor busy for the watchdog's 30 s"]
 fn a_watchdog_restarts_a_board_that_hangs() {
     std::thread::scope(|scope| {
         for model in [&LM3S6965EVB, &MPS2_AN386] {

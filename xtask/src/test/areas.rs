@@ -154,7 +154,7 @@ pub const MODULES: &[Module] = &[
     module("readme", Boards, 5),
     module("remote_networks", Boards, 5),
     module("rollouts", Boards, 35),
-    module("qemu_boot", Boards, 30),
+    module("qemu_boot", Boards, 5),
     module("qemu_cluster", Boards, 30),
     module("qemu_control", Boards, 5),
     module("qemu_crowd", Boards, 30),
@@ -211,7 +211,7 @@ pub const MODULES: &[Module] = &[
 ];
 
 /// The quick modules that need about a third of a processor or more. All others mostly wait.
-pub const COMPUTING: [&str; 20] = [
+pub const COMPUTING: [&str; 19] = [
     "acls",
     "answers",
     "c_library",
@@ -219,7 +219,6 @@ pub const COMPUTING: [&str; 20] = [
     "expensive_reads",
     "mesh_proxy",
     "pages",
-    "qemu_boot",
     "qemu_hostile",
     "server_linear",
     "sim_churn",
@@ -253,8 +252,8 @@ impl Module {
             }
             "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_hostile" | "sim_churn" => Some(300),
             "esp_idf" | "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations"
-            | "systemd_unit" => Some(100),
-            "ui_access" | "ui_acls" | "ui_history" | "ui_overview" | "ui_states" => Some(60),
+            | "systemd_unit" | "ui_states" => Some(100),
+            "qemu_boot" | "ui_access" | "ui_acls" | "ui_history" | "ui_overview" => Some(60),
             _ => None,
         }
     }

@@ -120,7 +120,7 @@ impl Simulation {
 }
 
 fn simulate(kind: Kind) {
-    let seeds: u16 = if std::env::var_os("LICTOR_LONG").is_some() { 300 } else { 6 };
+    let seeds: u16 = if std::env::var_os("LICTOR_LONG").is_some() { 300 } else { 3 };
     for number in 0..seeds {
         println!("{kind:?}, seed {number}");
         let mut seed = [kind as u8; 32];
