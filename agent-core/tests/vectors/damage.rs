@@ -99,9 +99,9 @@ fn damage(vector: &Value) {
 
 fn damage_bytes(bytes: &[u8], keys: &[Key], udp: bool) {
     // Decoding a large stream once per byte takes minutes. So at most 256 places of a vector are damaged, unless this is
-    // a long run (`cargo xtask test --long`).
+    // a long run (`cargo xtask test --long`). An odd step reaches both even and odd places.
     let long = std::env::var_os("LICTOR_LONG").is_some();
-    let step = if long { 1 } else { 1 + bytes.len() / 256 };
+    let step = if long { 1 } else { (1 + bytes.len() / 256) | 1 };
     for at in (0..bytes.len()).step_by(step) {
         survive(&bytes[..at], keys, udp);
         let mut bad = bytes.to_vec();
