@@ -91,26 +91,50 @@ export function applyTheme() {
   else delete document.documentElement.dataset.theme;
 }
 
-/** Milliseconds that a read waits for the start of its response. A blocking query of `live.js` takes up to 55 s. */
-const READ_LIMIT = 70_000;
+/** Milliseconds of silence after which an agent is not responding. A live page gets an answer at least once a minute. */
+export const SILENCE = 70_000;
 
 /**
- * Like `fetch`, but a read fails after `READ_LIMIT`: a machine that hangs or loses its power does not close its connections.
- * A write has no limit, because the agent may still carry it out.
+ * Sends a request, and receives its whole response. A read fails if nothing arrives for `SILENCE`, because a machine that hangs
+ * or loses its power does not close its connections. A write has no limit, because the agent may still carry it out.
  * @param {string} url @param {RequestInit} options
  */
-async function fetchInTime(url, options) {
-  if (options.method !== 'GET') return fetch(url, options);
+async function exchange(url, options) {
   const request = new AbortController();
   const abort = () => request.abort();
-  const timer = setTimeout(abort, READ_LIMIT);
+  let timer = 0;
+  const restartTimer = () => {
+    clearTimeout(timer);
+    if (options.method === 'GET') timer = setTimeout(abort, SILENCE);
+  };
   options.signal?.addEventListener('abort', abort);
   try {
-    return await fetch(url, { ...options, signal: request.signal });
+    restartTimer();
+    const response = await fetch(url, { ...options, signal: request.signal });
+    const text = await textOf(response, restartTimer).catch((error) => {
+      // The agent may close a refused connection before the whole text has arrived. The status is enough then.
+      if (response.ok) throw error;
+      return '';
+    });
+    return { response, text };
   } finally {
     clearTimeout(timer);
     options.signal?.removeEventListener('abort', abort);
   }
+}
+
+/** @param {Response} response @param {() => void} onProgress called before each wait for a part of the body */
+async function textOf(response, onProgress) {
+  const reader = response.body?.getReader();
+  const decoder = new TextDecoder();
+  let text = '';
+  while (reader) {
+    onProgress();
+    const { value, done } = await reader.read();
+    text += decoder.decode(value, { stream: !done });
+    if (done) break;
+  }
+  return text;
 }
 
 /**
@@ -139,7 +163,7 @@ export async function call(path, query = {}, { method = 'GET', body, signal, mis
   if (!isText) headers['Content-Type'] = 'application/json';
   let response, text;
   try {
-    response = await fetchInTime(`/v1/${path}${search && `?${search}`}`, {
+    ({ response, text } = await exchange(`/v1/${path}${search && `?${search}`}`, {
       method,
       headers,
       signal,
@@ -147,13 +171,7 @@ export async function call(path, query = {}, { method = 'GET', body, signal, mis
       // A redirect would lead to another key than the intended one.
       redirect: 'error',
       body: isText ? body : JSON.stringify(body),
-    });
-    // The agent may close a refused connection before the whole text has arrived. The status is enough then.
-    const { ok } = response;
-    text = await response.text().catch((error) => {
-      if (ok) throw error;
-      return '';
-    });
+    }));
   } catch (error) {
     if (signal?.aborted) throw error;
     throw new Failure(0, '');

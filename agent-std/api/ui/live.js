@@ -73,6 +73,8 @@ export function follow(path, query, onAnswer, onFailure, fresh = {}) {
     while (!stopped) {
       if (document.hidden && request.signal.aborted) {
         await new Promise((resolve) => document.addEventListener('visibilitychange', resolve, { once: true }));
+        // The content is old now. A blocking query would only confirm it after the next change.
+        measures = true;
         continue;
       }
       if (request.signal.aborted) request = new AbortController();

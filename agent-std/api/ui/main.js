@@ -1,6 +1,6 @@
 // Opens the page for the current address, keeps its data up to date, and draws it. Start reading here.
 
-import { Failure, agent, applyTheme, call, chosen, isAnonymous, onTokenChange, token } from './api.js';
+import { Failure, SILENCE, agent, applyTheme, call, chosen, isAnonymous, onTokenChange, token } from './api.js';
 import { h, render } from './dom.js';
 import { shortcuts } from './keys.js';
 import { follow, isCrowded } from './live.js';
@@ -264,12 +264,16 @@ function readDatacenters() {
 
 const mayLeave = () => !view.local.changed || confirm(say.unsaved);
 
+/** Whether the content is older than that of a live page can be, for example because its tab was hidden. */
+const isOld = () => Boolean(state.answer) && Date.now() - state.received > SILENCE;
+
 /** The state of the connection, for the header. */
 function connection() {
   if (view.frozen) return h('span', { class: 'status critical' }, h('span', { 'aria-hidden': 'true' }, '✖ '), say.leaderless);
   if (!page.path) return null;
   if (view.refused) return h('span', { class: 'dim' }, say.noAccess);
   if (state.failure) return h('span', { class: 'status critical' }, h('span', { 'aria-hidden': 'true' }, '✖ '), [0, 429].includes(state.failure.status) ? say.lost : say.failing);
+  if (isOld()) return h('span', { class: 'dim' }, say.outOfDate);
   return h('span', { class: 'dim' }, h('span', { class: 'status passing', 'aria-hidden': 'true' }, '● '), isCrowded() ? say.polling : say.live);
 }
 
@@ -347,6 +351,7 @@ function problem() {
   );
   // Without a leader, all errors of servers have this cause.
   if (failure && !(why && failure.status === 500)) return [why, failed(failure, age(0), view, page)];
+  if (!failure && isOld()) return [why, notice(say.waiting(page.title), age(0))];
   if (answer?.value === null && !page.absent) return [why, failed(new Failure(404, ''), '', view, page)];
   return why;
 }
@@ -433,6 +438,8 @@ addEventListener('popstate', () => {
 });
 addEventListener('resize', draw);
 setInterval(() => document.hidden || draw(), TICK);
+// A tab that was hidden says how old its content is, unless the next answer arrives at once.
+document.addEventListener('visibilitychange', () => setTimeout(draw, OUTLINE));
 applyTheme();
 shortcuts({ go: (name) => go(link([view.dc, name])) });
 open();

@@ -85,6 +85,7 @@ export const say = {
   // The connection to the agent, and its answers.
   live: 'live',
   polling: 'every 5 s',
+  outOfDate: 'out of date',
   lost: 'connection lost',
   failing: 'request failed',
   readOnly: 'Read only',

@@ -68,6 +68,41 @@ fn a_slow_answer_does_not_hold_back_the_next_change() {
     browser.ends_well(&agent.http, &[]).unwrap();
 }
 
+#[test]
+fn a_tab_that_was_hidden_is_out_of_date_until_its_agent_answers() {
+    /// Hides the tab, and notes when it ends its request. The headless browser has no tabs of its own.
+    const HIDE: &str = "const { abort } = AbortController.prototype;
+        AbortController.prototype.abort = function () { window.ended = true; abort.call(this); };
+        Object.defineProperty(document, 'hidden', { value: true, configurable: true });
+        document.dispatchEvent(new Event('visibilitychange'))";
+    const SHOW_AN_HOUR_LATER: &str = "const { now } = Date;
+        Date.now = () => now() + 3600_000;
+        delete document.hidden;
+        document.dispatchEvent(new Event('visibilitychange'))";
+    let mut agent = server(&json!({})).unwrap();
+    let browser = Browser::start().unwrap();
+    browser.open(&agent.http, "/ui/dc1/nodes").unwrap();
+    browser.sees(&["● live", "1 node"]).unwrap();
+    browser.run(HIDE).unwrap();
+    browser.wait("return window.ended").unwrap();
+    agent.pause().unwrap();
+    browser.run(SHOW_AN_HOUR_LATER).unwrap();
+    browser.sees(&["out of date", "Last updated 1 h"]).unwrap();
+    agent.resume().unwrap();
+    browser.sees(&["● live"]).unwrap();
+    browser.wait("return !document.body.innerText.includes('Last updated')").unwrap();
+
+    // A search keeps the old content until its own answer arrives.
+    agent.pause().unwrap();
+    browser.run(SHOW_AN_HOUR_LATER).unwrap();
+    browser.fill("main input[type=search]", "lictor").unwrap();
+    browser.wait("return location.search.includes('lictor')").unwrap();
+    browser.sees(&["out of date", "Last updated 1 h"]).unwrap();
+    agent.resume().unwrap();
+    browser.sees(&["● live"]).unwrap();
+    browser.ends_well(&agent.http, &[]).unwrap();
+}
+
 /// A machine that hangs or loses its power does not close its connections.
 #[test]
 #[ignore = "it waits for more than a minute"]
