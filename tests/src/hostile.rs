@@ -203,9 +203,16 @@ impl Attacker {
             self.ping(victim, &mut report)?;
             let mut buf = [0; LONGEST];
             while let Ok((len, from)) = self.innocent.recv_from(&mut buf) {
-                if from == victim.door {
-                    report.reflected += len;
-                    report.rich += usize::from(!is_bare(victim, &mut buf[..len]));
+                if from != victim.door {
+                    continue;
+                }
+                report.reflected += len;
+                if !is_bare(victim, &mut buf[..len]) {
+                    if report.rich == 0 {
+                        let innocent = self.innocent.local_addr()?;
+                        println!("{} sent {innocent} more than an answer: {}", victim.name, buf[..len].escape_ascii());
+                    }
+                    report.rich += 1;
                 }
             }
         }

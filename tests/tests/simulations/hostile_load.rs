@@ -25,6 +25,9 @@ use serde_json::json;
 /// The datacenter of the agents. Captured messages have another one, so their members are not accepted.
 const DATACENTER: &str = "dc9";
 const BOARD: &str = "board-load";
+/// The host of the attackers, which no agent shares. Invented members have random ports on the agents' addresses. If one had
+/// the address of an innocent socket, it would be correct to send gossip there.
+const ATTACKER: u8 = 5;
 /// Connections from other programs. An agent's gossip has room for 256.
 const STRANGERS: usize = 200;
 /// Anonymous memory in MiB that an agent may keep after the attack. The pages of the program come and go by themselves.
@@ -36,7 +39,7 @@ fn a_million_hostile_messages_harm_nobody() {
 }
 
 fn run() -> Result<()> {
-    let network = ports::Network::free(4)?;
+    let network = ports::Network::free(ATTACKER)?;
     let plain = json!({ "datacenter": DATACENTER });
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &plain)?;
     let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &plain)?;
@@ -77,7 +80,7 @@ fn run() -> Result<()> {
     let reports = thread::scope(|scope| {
         let attack = |(seed, victim): (u8, &Victim)| -> Result<Report> {
             let count = if victim.name == BOARD { for_board } else { for_agents };
-            Attacker::new(seed, network.address(1), DATACENTER)?.attack(victim, count)
+            Attacker::new(seed, network.address(ATTACKER), DATACENTER)?.attack(victim, count)
         };
         let attacks: Vec<_> = (1..).zip(&victims).map(|pair| scope.spawn(move || attack(pair))).collect();
         attacks.into_iter().map(|attack| attack.join().map_err(|_| "an attack panicked")?).collect::<Result<Vec<_>>>()
