@@ -157,7 +157,8 @@ pub const MODULES: &[Module] = &[
     module("qemu_boot", Boards, 5),
     module("qemu_cluster", Boards, 30),
     module("qemu_control", Boards, 5),
-    module("qemu_crowd", Boards, 30),
+    // Its seven emulators need more than their share of the processors, and would miss their probes beside other modules.
+    Module { name: "qemu_crowd", area: Boards, seconds: 30, alone: true, long: false },
     module("qemu_device", Boards, 20),
     module("qemu_dns", Boards, 5),
     module("qemu_door", Boards, 5),
