@@ -83,8 +83,8 @@ impl Outbox {
         let is_restored = before.is_some_and(|before| before != index);
         if is_restored {
             // On empty disks, only the snapshot knows what the receiver had, and what it had missed.
-            let (Record { open, mut queue, .. }, known) = (stored(), self.tracker.open().map(Alert::key));
-            let known: BTreeSet<Key> = known.collect();
+            let Record { open, mut queue, .. } = stored().without_watched_hosts();
+            let known: BTreeSet<Key> = self.tracker.open().map(Alert::key).collect();
             queue.iter_mut().for_each(|batch| batch.alerts.retain(|alert| !known.contains(&alert.key())));
             self.backlog.load(queue);
             self.tracker.adopt(open);

@@ -5,9 +5,12 @@
 
 mod stored_alert;
 
+use std::collections::BTreeSet;
+
 use agent_base::{
     clock::{StoredTime, UnixTime},
     model::is_zero,
+    watched,
 };
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +105,15 @@ impl Record {
         self.reset.is_some_and(|time| *self == Record::placeholder(time))
     }
 
+    /// Drops the open alerts of watched hosts from a snapshot's record. The leader checks these hosts at once, so only those
+    /// that still fail get a new alert. An alert whose beginning is still queued stays, because it will need an end.
+    pub fn without_watched_hosts(mut self) -> Self {
+        let beginnings = self.queue.iter().filter(|batch| batch.status == Status::Firing);
+        let queued: BTreeSet<_> = beginnings.flat_map(|batch| &batch.alerts).map(Alert::key).collect();
+        self.open.retain(|alert| alert.catalog_check() != Some(watched::CHECK) || queued.contains(&alert.key()));
+        self
+    }
+
     /// Returns at most `MAX_RECORD` bytes. A larger record loses its outputs. If that is not enough, it loses alerts, and
     /// the leader that reads it sends a reset.
     pub fn encode(mut self, now: UnixTime) -> Vec<u8> {
@@ -165,6 +177,20 @@ pub mod tests {
         let later = FIRST.replace(r#""format":1"#, r#""format":2"#);
         assert!(Record::decode(later.as_bytes()).unwrap_err().contains("format 2"));
         assert!(Record::decode(b"{").is_err());
+    }
+
+    #[test]
+    fn only_confirmed_alerts_of_watched_hosts_are_dropped() {
+        let alert = |node: &str, check: &str| Alert {
+            kind: agent_health::ProblemKind::Check,
+            node: node.into(),
+            check: check.into(),
+            ..Alert::default()
+        };
+        let queued = [alert("printer", watched::CHECK)];
+        let open = vec![alert("nas", watched::CHECK), queued[0].clone(), alert("db", "disk")];
+        let kept = Record::new(open, &[], &queued).without_watched_hosts().open;
+        assert_eq!(Vec::from_iter(kept.iter().map(|alert| &alert.node)), ["printer", "db"]);
     }
 
     #[test]

@@ -115,19 +115,51 @@ fn a_slow_trial_does_not_replace_a_newer_result() -> Result<()> {
     cluster.shows_check("nas", CHECK, "passing")
 }
 
+fn send_alerts(cluster: &SecureCluster, receiver: &Receiver, after: &str) -> Result<()> {
+    let notify = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": after}}});
+    fs::write(cluster.servers[0].path("notify.json"), notify.to_string())?;
+    run(cluster, "reload").map(drop)
+}
+
+/// Waits until the messages about `host` have exactly these statuses.
+fn receives(receiver: &Receiver, host: &str, statuses: &[&str]) -> Result<()> {
+    wait::until(&format!("the alerts of {host}"), SETTLE_TIMEOUT, || {
+        let mut all = receiver.messages();
+        all.retain(|message| list(&message["alerts"]).iter().any(|alert| alert["node"] == host));
+        wait::check(all.iter().map(|it| text(it, "status")).eq(statuses.iter().copied()), || format!("{all:?}"))
+    })
+}
+
+#[test]
+fn a_restore_only_repeats_the_alerts_of_hosts_that_still_fail() -> Result<()> {
+    let (cluster, receiver) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (nas, printer) = (Receiver::start()?, Receiver::start()?);
+    send_alerts(&cluster, &receiver, "6s")?;
+    for (host, page) in [("nas", &nas), ("printer", &printer)] {
+        page.set_down(true);
+        run(&cluster, &register(host, page))?;
+    }
+    wait::until("two confirmed alerts", SETTLE_TIMEOUT, || {
+        let record = cluster.get("/v1/kv/lictor/alerts?raw")?;
+        let of_hosts = list(&record["open"]).iter().filter(|alert| alert["check"] == CHECK).count();
+        wait::check(of_hosts == 2 && list(&record["queue"]).is_empty(), || record.to_string())
+    })?;
+    run(&cluster, "snapshot save backup")?;
+    nas.set_down(false);
+    run(&cluster, "services deregister -id=printer")?;
+    receives(&receiver, "nas", &["firing", "resolved"])?;
+    receives(&receiver, "printer", &["firing", "resolved"])?;
+
+    run(&cluster, "snapshot restore backup")?;
+    receives(&receiver, "printer", &["firing", "resolved", "firing"])?;
+    becomes(&cluster, "nas", "passing")?;
+    receives(&receiver, "nas", &["firing", "resolved"])
+}
+
 #[test]
 fn an_outage_is_that_of_the_host_and_its_removal_ends_the_alert() -> Result<()> {
     let (cluster, page, receiver) = (SecureCluster::start(1)?, Receiver::start()?, Receiver::start()?);
-    let notify = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": "1s"}}});
-    fs::write(cluster.servers[0].path("notify.json"), notify.to_string())?;
-    run(&cluster, "reload")?;
-    let receives = |statuses: &[&str]| {
-        wait::until("the alerts", SETTLE_TIMEOUT, || {
-            let mut all = receiver.messages();
-            all.retain(|message| list(&message["alerts"]).iter().any(|alert| alert["node"] == "nas"));
-            wait::check(all.iter().map(|it| text(it, "status")).eq(statuses.iter().copied()), || format!("{all:?}"))
-        })
-    };
+    send_alerts(&cluster, &receiver, "1s")?;
     run(&cluster, &register("nas", &page))?;
     let index = || cluster.get("/v1/health/checks/nas").map(|checks| checks[0]["ModifyIndex"].clone());
     let registered = index()?;
@@ -135,10 +167,10 @@ fn an_outage_is_that_of_the_host_and_its_removal_ends_the_alert() -> Result<()> 
     assert_eq!(index()?, registered);
 
     page.set_down(true);
-    receives(&["firing"])?;
+    receives(&receiver, "nas", &["firing"])?;
     assert_eq!(cluster.get("/v1/internal/ui/list/nodes?status=critical")?["Matched"], 1);
     run(&cluster, "services deregister -id=nas")?;
-    receives(&["firing", "resolved"])?;
+    receives(&receiver, "nas", &["firing", "resolved"])?;
     has(&run(&cluster, "status")?, "No check fails");
     Ok(())
 }
