@@ -16,6 +16,8 @@ fn a_registration_shows_its_result_and_what_it_replaces() -> Result<()> {
     let printed = run(&cluster, &register("nas", &page))?;
     has(&printed, &format!("The servers check {}: passing", page.url("/")));
     has(&printed, "Earlier backups lack nas");
+    assert!(!printed.contains("DNS may not find"), "{printed}");
+    has(&run(&cluster, &register("nas.lan", &page))?, r#"DNS may not find the service "nas.lan""#);
     resolves(&cluster.servers[0], "nas.node.consul")?;
     resolves(&cluster.servers[0], "nas.service.consul")?;
     has(&run(&cluster, "status")?, "No check fails");

@@ -176,6 +176,7 @@ impl<'a> Registration<'a> {
         }
         let mut notes = Vec::from_iter(self.note_on_address().await);
         notes.extend(self.note_on_port());
+        notes.extend(self.note_on_name());
         if let Some(FollowerFailure { server, has_result, cause }) = failing_follower {
             let advice = "Let all servers reach it, or use -checked-by=agent";
             notes.push(if has_result {
@@ -291,6 +292,13 @@ impl<'a> Registration<'a> {
         let port = self.service.port;
         let is_left_behind = checked != port && i64::from(checked) == self.former_host.as_ref()?.service.port;
         is_left_behind.then(|| format!("The check still calls port {checked}, but DNS now returns port {port}."))
+    }
+
+    /// Returns a note if the service's name is not a valid DNS label.
+    fn note_on_name(&self) -> Option<String> {
+        let name = &self.service.name;
+        agent_config::undiscoverable(name)?;
+        Some(format!("DNS may not find the service {name:?}. Use up to 63 letters, digits and dashes in its name."))
     }
 
     async fn is_this_machine(&self, host: &str) -> bool {
