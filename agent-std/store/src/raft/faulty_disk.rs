@@ -191,8 +191,8 @@ impl Inner {
 
     fn may_write(&mut self, bytes: u64) -> io::Result<()> {
         if let Some(Fault::Full(room) | Fault::FullUntilAsked(room)) = &mut self.fault {
+            // A real disk keeps the part that fits, so a repeated write only needs room for the rest.
             if *room < bytes {
-                *room = 0;
                 return Err(ErrorKind::StorageFull.into());
             }
             *room -= bytes;

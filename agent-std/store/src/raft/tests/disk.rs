@@ -146,6 +146,22 @@ async fn a_leader_refuses_writes_that_its_followers_have_no_room_for() {
     }
 }
 
+/// A follower that has fallen behind writes that much too, because it stores many entries at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn one_write_can_take_several_pieces_of_the_reserve() {
+    let (servers, disks) = with_limited_disks().await;
+    disks.iter().for_each(|disk| disk.set_fault(Some(Fault::Full(0))));
+    let large = format!("u={}", "x".repeat(50_000)).into_bytes();
+    until(&servers, "an urgent write", async |raft| raft.propose_urgent(large.clone()).await.is_ok()).await;
+    for (running, disk) in servers.iter().zip(&disks) {
+        running.wait_for("has the write", |_| running.value("u").is_some()).await;
+        assert!(disk.size("reserve") > crate::raft::reserve::RESERVE_BYTES / 2);
+    }
+    for running in servers {
+        running.stop().await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn urgent_commands_use_the_reserves_but_leave_room_for_an_election() {
     let (mut servers, disks) = with_limited_disks().await;
