@@ -14,7 +14,6 @@ use agent_health::Announced;
 use crate::driver::{AgentKind, Handle, Notice};
 
 /// What the tasks of this agent announce. All handles of a pool share one.
-#[derive(Default)]
 pub(crate) struct Publisher {
     /// By the number of the [`Announcer`].
     wanted: Vec<Vec<Announced>>,
@@ -36,6 +35,11 @@ impl Announcer {
         let mut publisher = lock(&handle.publisher);
         publisher.wanted.push(Vec::new());
         Announcer { handle: handle.clone(), number: publisher.wanted.len() - 1 }
+    }
+
+    /// Returns the announcer that continues what [`Publisher::new`] got. Only the notifier uses it.
+    pub fn of_delivery(handle: &Handle<AgentKind>) -> Self {
+        Announcer { handle: handle.clone(), number: 0 }
     }
 
     /// Replaces what this task announces: an `Option`, or any list. It is cheap if nothing has changed. Returns false after
@@ -66,7 +70,19 @@ impl Announcer {
     }
 }
 
+impl Default for Publisher {
+    fn default() -> Self {
+        Publisher::new(None)
+    }
+}
+
 impl Publisher {
+    /// Creates one for a member that starts with the tags of `delivery`, see [`crate::tags::delivery`].
+    pub fn new(delivery: Option<Announced>) -> Self {
+        let written = delivery.iter().flat_map(Announced::tags).map(|(tag, _)| tag).collect();
+        Publisher { wanted: vec![Vec::from_iter(delivery)], written, is_changed: false }
+    }
+
     /// Replaces the announcements among the member's `current` tags. `set_tags` refuses tags that are too long as invalid.
     fn write(
         &mut self,

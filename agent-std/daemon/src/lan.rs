@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
+use agent_base::sync::lock;
 use agent_config::Settings;
 use agent_core::{
     agent::Agent,
@@ -13,7 +14,9 @@ use agent_core::{
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::{
-    StartError, core_types, filter_regex, join, keyring,
+    StartError,
+    announcer::Publisher,
+    core_types, filter_regex, join, keyring,
     serf_snapshot::{self, Snapshot},
     tags,
 };
@@ -33,6 +36,7 @@ pub(super) async fn start(
     tasks: &mut JoinSet<()>,
 ) -> Result<(Handle<AgentKind>, JoinHandle<Result<(), ConfigError>>), StartError> {
     let (handle, inbox) = driver::channel::<AgentKind>();
+    *lock(&handle.publisher) = Publisher::new(tags::delivery(config));
     let path = serf_snapshot::path(config, false);
     let snapshot = Snapshot::load(path.as_deref());
     let core = tokio::spawn(drive(Core::new(config, node_id, snapshot.clocks)?, seed, sockets, host, inbox));
@@ -148,4 +152,37 @@ pub(super) async fn drive(
     agent.admit_only(&networks);
     driver::run::<AgentKind>(agent, clock, sockets, host, inbox).await;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_base::member::MemberInfo;
+    use agent_config::load::Loaded;
+    use agent_health::{Announced, Delivery};
+    use serde_json::json;
+
+    use super::*;
+    use crate::{
+        announcer::Announcer,
+        driver::{PlainDial, Scripts},
+        ports::gossip_sockets,
+    };
+
+    #[tokio::test]
+    async fn a_receiver_is_announced_from_the_start_until_the_notifier_withdraws_it() {
+        let keys =
+            json!({"bind_addr": "127.0.0.1", "server": true, "lictor": {"notify": {"url": "http://127.0.0.1/"}}});
+        let config = Arc::new(Settings::resolve(Loaded::from_json(keys).unwrap(), true).unwrap());
+        let sockets = gossip_sockets(config.serf_lan, 0).await.unwrap();
+        let host = Host { dial: Arc::new(PlainDial), scripts: Scripts::default() };
+        let id = "adf4238a-882b-9ddc-4a9d-5b6758e4159e";
+        let (handle, _core) = start(&config, id, [7; 32], sockets, host, &mut JoinSet::new()).await.unwrap();
+        let delivery = || handle.with(|agent, _| Delivery::of(&MemberInfo::from(&agent.pool().local())));
+
+        assert_eq!(delivery().await, Ok(Some(Delivery::Works)));
+        assert!(Announcer::new(&handle).set([Announced::DiskFull]).await);
+        assert_eq!(delivery().await, Ok(Some(Delivery::Works)));
+        assert!(Announcer::of_delivery(&handle).set(None).await);
+        assert_eq!(delivery().await, Ok(None));
+    }
 }

@@ -94,7 +94,7 @@ impl<'a> Notifier<'a> {
     }
 
     async fn run(mut self, mut settings: watch::Receiver<Arc<Settings>>, is_failing: watch::Sender<bool>) {
-        let announcer = Announcer::new(&self.parts.handle);
+        let announcer = Announcer::of_delivery(&self.parts.handle);
         loop {
             let current = settings.borrow_and_update().clone();
             let receiver = current.notify.as_ref().and_then(|notify| Some((notify, notify.receiver.as_ref()?)));

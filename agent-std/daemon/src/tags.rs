@@ -2,6 +2,7 @@
 
 use agent_base::peer::{BUILD_SUFFIX, MESH_TAG};
 use agent_config::Settings;
+use agent_health::{Announced, Delivery};
 
 /// The value of our `build` tag: the version of Consul with which we are compatible, and our own version as its
 /// revision.
@@ -20,7 +21,15 @@ pub fn lan(config: &Settings, node_id: &str) -> Vec<(&'static str, String)> {
     if config.mesh.enabled {
         tags.push((MESH_TAG, "1".to_owned()));
     }
+    tags.extend(delivery(config).iter().flat_map(Announced::tags));
     tags
+}
+
+/// What a server announces about its alerts until its notifier runs. If its first record lacked this, the other servers would
+/// report that it has no receiver.
+pub fn delivery(config: &Settings) -> Option<Announced> {
+    let has_receiver = config.notify.as_ref().is_some_and(|notify| notify.receiver.is_some());
+    has_receiver.then_some(Announced::Notify(Delivery::Works))
 }
 
 /// The tags of the WAN pool.
