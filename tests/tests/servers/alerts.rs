@@ -323,6 +323,37 @@ fn a_restore_onto_an_empty_disk_leaves_no_alert_open() {
     restore_onto_an_empty_disk(&json!({"url": receiver.url("/"), "after": "1s"}), |nodes| has_open(&receiver, nodes));
 }
 
+#[test]
+fn an_alert_that_only_the_snapshot_has_ends_without_a_duration() {
+    let (folder, receiver) = (tempfile::tempdir().unwrap(), Receiver::start().unwrap());
+    let mut server = servers(1, &json!({"url": receiver.url("/"), "after": "1s"})).remove(0);
+    let snapshot = folder.path().join("snapshot").display().to_string();
+    let ends_with_duration = |server: &Agent, node: &str| {
+        let seen = receiver.messages().len();
+        set(server, node, "passing");
+        let ends = message_after(&receiver, seen, "resolved", "check");
+        list(&ends["alerts"]).iter().find(|alert| alert["node"] == node).unwrap()["duration"].is_u64()
+    };
+    set(&server, "ended", "critical");
+    set(&server, "open", "critical");
+    has_open(&receiver, &["ended", "open"]);
+    assert_eq!(run(&server, ["snapshot", "save"], &[&snapshot]).0, Some(0));
+    assert!(ends_with_duration(&server, "ended"));
+
+    assert_eq!(run(&server, ["snapshot", "restore"], &[&snapshot]).0, Some(0));
+    has_open(&receiver, &["ended", "open"]);
+    // The next leader must know which alert is from the snapshot.
+    server.kill().unwrap();
+    server.restart().unwrap();
+    server.ready().unwrap();
+    assert!(!ends_with_duration(&server, "ended"));
+    assert!(ends_with_duration(&server, "open"));
+
+    set(&server, "ended", "critical");
+    has_open(&receiver, &["ended"]);
+    assert!(ends_with_duration(&server, "ended"));
+}
+
 /// Servers that only probe one member after the other would need ten minutes to find them all.
 #[test]
 #[ignore = "long"]

@@ -252,5 +252,8 @@ fn index(state: &State) -> u64 {
 }
 
 fn stored(state: &State) -> Record {
-    Record::read(state.kv(ALERTS_KEY).1.and_then(|entry| Some(&entry.value.as_ref()?.0[..])), ALERTS_KEY)
+    let bytes = state.kv(ALERTS_KEY).1.and_then(|entry| Some(&entry.value.as_ref()?.0[..]));
+    let mut record = Record::read(bytes, ALERTS_KEY);
+    record.mark_restored(state.restored_index());
+    record
 }

@@ -199,7 +199,9 @@ fn lines(message: &Message, limit: usize, room: usize) -> Vec<String> {
             (_, false) => ("WARNING", alert.output.as_str()),
         };
         let output = if limit == 0 { String::new() } else { cut(output, limit) };
-        let cause = (word, alert.kind, subject(alert), output, alert.is_flapping, at_site(alert));
+        // The duration in a line must hold for all its nodes.
+        let has_duration = alert.lasted().is_some();
+        let cause = (word, alert.kind, subject(alert), output, alert.is_flapping, at_site(alert), has_duration);
         let (nodes, lasted) = causes.entry(cause).or_default();
         lasted.extend(alert.lasted());
         let is_named = alert.check == agent_base::watched::CHECK && alert.node == alert.service;
@@ -207,7 +209,7 @@ fn lines(message: &Message, limit: usize, room: usize) -> Vec<String> {
             nodes.extend(Some(alert.node.as_str()).filter(|node| !node.is_empty() && nodes.last() != Some(node)));
         }
     }
-    let lines = causes.into_iter().map(|((word, _, subject, output, is_flapping, site), (nodes, lasted))| {
+    let lines = causes.into_iter().map(|((word, _, subject, output, is_flapping, site, _), (nodes, lasted))| {
         let place = match nodes.len() {
             0 => String::new(),
             1..=NAMED => format!(" on {}", nodes.join(", ")),
@@ -348,6 +350,8 @@ mod tests {
         let text = |alerts| style(AlertFormat::Text).text(&Message::new(Topic::Recovered, alerts, 0));
         assert_eq!(text(vec![ended("a", 750)]), "RESOLVED web: HTTP on a after 12 min");
         assert_eq!(text(vec![ended("a", 750), ended("b", 45)]), "RESOLVED web: HTTP on a, b after 45 s to 12 min");
+        let with_unknown = text(vec![ended("a", 0), ended("b", 45)]);
+        assert_eq!(with_unknown, "RESOLVED web: HTTP on a\nRESOLVED web: HTTP on b after 45 s");
         assert_eq!(as_json(&ended("a", 750))["duration"], 750);
     }
 

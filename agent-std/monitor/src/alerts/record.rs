@@ -105,6 +105,13 @@ impl Record {
         self.reset.is_some_and(|time| *self == Record::placeholder(time))
     }
 
+    /// Marks its open alerts if it is from a snapshot. `index` is the store's index of its last restore.
+    pub fn mark_restored(&mut self, index: u64) {
+        if self.restored.unwrap_or(0) != index {
+            self.open.iter_mut().for_each(|alert| alert.is_restored = true);
+        }
+    }
+
     /// Drops the open alerts of watched hosts from a snapshot's record. The leader checks these hosts at once, so only those
     /// that still fail get a new alert. An alert whose beginning is still queued stays, because it will need an end.
     pub fn without_watched_hosts(mut self) -> Self {
@@ -168,10 +175,12 @@ pub mod tests {
     const FIFTH: &str = r#"{"format":1,"open":[{"kind":"failed","node":"","site":"acme","check":"site:acme","name":"no answer","is_critical":true,"since":5},{"kind":"failed","node":"oven","site":"rival","name":"no answer","is_critical":true,"since":5}],"queue":[]}"#;
     /// Format 1 with a start in the history's time. Never rewrite this text.
     const SIXTH: &str = r#"{"format":1,"open":[{"kind":"failed","node":"nas","name":"no answer","is_critical":true,"since":5,"start":7}],"queue":[]}"#;
+    /// Format 1 with an alert from a snapshot. Never rewrite this text.
+    const SEVENTH: &str = r#"{"format":1,"open":[{"kind":"failed","node":"nas","name":"no answer","is_critical":true,"since":5,"is_restored":true}],"queue":[]}"#;
 
     #[test]
     fn stored_records_are_read_whole() {
-        for stored in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH] {
+        for stored in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
             assert_eq!(Record::decode(stored.as_bytes()).unwrap().encode(UnixTime(0)), stored.as_bytes());
         }
         let later = FIRST.replace(r#""format":1"#, r#""format":2"#);

@@ -46,6 +46,8 @@ pub struct StoredAlert {
     outage: String,
     #[serde(skip_serializing_if = "is_zero")]
     start: Option<StoredTime>,
+    #[serde(skip_serializing_if = "is_zero")]
+    is_restored: bool,
 }
 
 impl StoredAlert {
@@ -77,6 +79,7 @@ impl From<StoredAlert> for Alert {
             changed: stored.changed,
             is_flapping: stored.is_flapping,
             is_silenced: stored.is_silenced,
+            is_restored: stored.is_restored,
             hidden: stored.hidden,
             outage: stored.outage,
         }
@@ -103,6 +106,7 @@ impl From<Alert> for StoredAlert {
             changed: alert.changed,
             is_flapping: alert.is_flapping,
             is_silenced: alert.is_silenced,
+            is_restored: alert.is_restored,
             hidden: alert.hidden,
             outage: alert.outage,
         }

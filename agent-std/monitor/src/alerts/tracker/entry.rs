@@ -318,8 +318,8 @@ impl Entry {
                 Level::Warning | Level::Escalated => Level::Escalated,
                 Level::Critical => Level::Critical,
             };
-            let Alert { check, service, site, outage, .. } = reported;
-            alert = Alert { level, check, service, site, outage, ..alert };
+            let Alert { check, service, site, outage, is_restored, .. } = reported;
+            alert = Alert { level, check, service, site, outage, is_restored, ..alert };
         }
         self.critical_for = Duration::ZERO;
         self.report = Report::Held(alert.clone());
@@ -337,8 +337,9 @@ impl Entry {
     pub fn end(&mut self, now: UnixTime) -> Option<Alert> {
         let alert = self.reported()?.clone();
         let cause = if self.absence == Some(Absence::Removed) { EndCause::Removal } else { EndCause::Recovery };
+        let duration = self.duration(now).filter(|_| !alert.is_restored);
         // The history also rounds down. No second at all would mean an unknown duration.
-        let end = End { cause, seconds: self.duration(now).map_or(0, |duration| duration.as_secs().max(1)) };
+        let end = End { cause, seconds: duration.map_or(0, |duration| duration.as_secs().max(1)) };
         self.report = Report::Nothing;
         self.age = None;
         self.lasted = Duration::ZERO;
