@@ -324,6 +324,29 @@ fn a_restore_onto_an_empty_disk_leaves_no_alert_open() {
 }
 
 #[test]
+fn a_snapshot_from_before_the_first_receiver_leaves_no_alert_open() {
+    let (folder, receiver) = (tempfile::tempdir().unwrap(), Receiver::start().unwrap());
+    let snapshot = folder.path().join("snapshot").display().to_string();
+    let (without, with) =
+        (json!({"heartbeat_url": receiver.url("/")}), json!({"url": receiver.url("/"), "after": "1s"}));
+    let add_receiver = |server: &Agent| {
+        server.set(&json!({"lictor": {"notify": with}})).unwrap();
+        server.command("reload", &[]).unwrap();
+    };
+    let old = servers(1, &without);
+    assert_eq!(run(&old[0], ["snapshot", "save"], &[&snapshot]).0, Some(0));
+    add_receiver(&old[0]);
+    set(&old[0], "later", "critical");
+    has_open(&receiver, &["later"]);
+    drop(old);
+
+    let new = servers(1, &without);
+    assert_eq!(run(&new[0], ["snapshot", "restore"], &[&snapshot]).0, Some(0));
+    add_receiver(&new[0]);
+    has_open(&receiver, &[]);
+}
+
+#[test]
 fn an_alert_that_only_the_snapshot_has_ends_without_a_duration() {
     let (folder, receiver) = (tempfile::tempdir().unwrap(), Receiver::start().unwrap());
     let mut server = servers(1, &json!({"url": receiver.url("/"), "after": "1s"})).remove(0);

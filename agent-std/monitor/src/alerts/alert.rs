@@ -44,7 +44,7 @@ pub struct Alert {
     pub is_flapping: bool,
     /// A silence covers it. An open alert keeps this mark until it ends, or is sent again after the silence.
     pub is_silenced: bool,
-    /// It is from a snapshot. Its problem may have ended at any time before the restore, so its duration is unknown.
+    /// It is from a snapshot, or the status that ends it is. Nobody knows when its problem has ended, so it has no duration.
     pub is_restored: bool,
     /// For the alert about too many problems: the number of critical ones that it stands for.
     pub hidden: usize,

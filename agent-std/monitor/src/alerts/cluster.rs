@@ -253,7 +253,5 @@ fn index(state: &State) -> u64 {
 
 fn stored(state: &State) -> Record {
     let bytes = state.kv(ALERTS_KEY).1.and_then(|entry| Some(&entry.value.as_ref()?.0[..]));
-    let mut record = Record::read(bytes, ALERTS_KEY);
-    record.mark_restored(state.restored_index());
-    record
+    Record::read(bytes, ALERTS_KEY).after_restore(state.restored_index())
 }

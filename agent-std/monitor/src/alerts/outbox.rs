@@ -80,10 +80,11 @@ impl Outbox {
     pub fn follow_restores(&mut self, index: u64, stored: impl FnOnce() -> Record, now: Now) -> bool {
         let before = self.restored.replace(index);
         self.backlog.is_changed |= before != Some(index);
-        let is_restored = before.is_some_and(|before| before != index);
+        // A snapshot from before the first receiver has no record.
+        let is_restored = before.unwrap_or(0) != index;
         if is_restored {
             // On empty disks, only the snapshot knows what the receiver had, and what it had missed.
-            let Record { open, mut queue, .. } = stored().without_watched_hosts();
+            let Record { open, mut queue, .. } = stored();
             let known: BTreeSet<Key> = self.tracker.open().map(Alert::key).collect();
             queue.iter_mut().for_each(|batch| batch.alerts.retain(|alert| !known.contains(&alert.key())));
             self.backlog.load(queue);

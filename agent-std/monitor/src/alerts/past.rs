@@ -2,7 +2,8 @@
 //!
 //! The catalog dates each change of a check. The check keeps its status until the next change, so its age includes any time
 //! without a leader. The history has the same dates, and corrects them after a wrong clock. A problem that no check shows is only
-//! known for the time in which a leader has recorded it.
+//! known for the time in which a leader has recorded it. No time before a restore counts, because a problem of the snapshot
+//! may have ended since.
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
@@ -108,6 +109,9 @@ impl<'a> Past<'a> {
                     self.earlier(own.clone(), entry.start..self.now, Outcome::GoesOn)
                 } else {
                     let end = if entry.is_open() { self.unrecorded_end(&alert, entry) } else { entry.end };
+                    if end <= self.table.restored_at() {
+                        continue;
+                    }
                     let is_unseen = end > seen_until;
                     self.earlier(alert, entry.start..end, if is_unseen { Outcome::EndedUnseen } else { Outcome::Ended })
                 };
@@ -167,6 +171,7 @@ impl<'a> Past<'a> {
     }
 
     fn earlier(&self, alert: Alert, time: Range<StoredTime>, outcome: Outcome) -> Earlier {
+        let time = time.start.max(self.table.restored_at()).min(time.end)..time.end;
         let timeline = self.timeline();
         let known = match alert.catalog_check() {
             Some(_) => self.age_of_check(time.clone()),

@@ -105,16 +105,16 @@ impl Record {
         self.reset.is_some_and(|time| *self == Record::placeholder(time))
     }
 
-    /// Marks its open alerts if it is from a snapshot. `index` is the store's index of its last restore.
-    pub fn mark_restored(&mut self, index: u64) {
-        if self.restored.unwrap_or(0) != index {
-            self.open.iter_mut().for_each(|alert| alert.is_restored = true);
+    /// Returns it as a leader continues it. `index` is the store's index of its last restore.
+    ///
+    /// A snapshot's record gets [`Alert::is_restored`], and loses the open alerts of watched hosts. The leader checks these hosts
+    /// at once, so only those that still fail get a new alert. An alert whose beginning is still queued stays, because it will
+    /// need an end.
+    pub fn after_restore(mut self, index: u64) -> Self {
+        if self.restored.unwrap_or(0) == index {
+            return self;
         }
-    }
-
-    /// Drops the open alerts of watched hosts from a snapshot's record. The leader checks these hosts at once, so only those
-    /// that still fail get a new alert. An alert whose beginning is still queued stays, because it will need an end.
-    pub fn without_watched_hosts(mut self) -> Self {
+        self.open.iter_mut().for_each(|alert| alert.is_restored = true);
         let beginnings = self.queue.iter().filter(|batch| batch.status == Status::Firing);
         let queued: BTreeSet<_> = beginnings.flat_map(|batch| &batch.alerts).map(Alert::key).collect();
         self.open.retain(|alert| alert.catalog_check() != Some(watched::CHECK) || queued.contains(&alert.key()));
@@ -198,7 +198,7 @@ pub mod tests {
         };
         let queued = [alert("printer", watched::CHECK)];
         let open = vec![alert("nas", watched::CHECK), queued[0].clone(), alert("db", "disk")];
-        let kept = Record::new(open, &[], &queued).without_watched_hosts().open;
+        let kept = Record::new(open, &[], &queued).after_restore(1).open;
         assert_eq!(Vec::from_iter(kept.iter().map(|alert| &alert.node)), ["printer", "db"]);
     }
 

@@ -176,7 +176,10 @@ impl Symptoms {
             };
             let gone = |&(alert, former): &(&Alert, Option<Absence>)| {
                 let since = alert.catalog_check().and_then(|id| self.observer.status_since(key, id));
-                (alert.key(), Gone { absence: absence(alert, former), since })
+                (
+                    alert.key(),
+                    Gone { absence: absence(alert, former), since, is_rolled_back: is_rolled_back(alert, state) },
+                )
             };
             alerts.iter().map(gone).collect()
         })

@@ -66,11 +66,13 @@ pub struct Gone {
     pub absence: Absence,
     /// When it has ended, if the catalog knows that.
     pub since: Option<UnixTime>,
+    /// Whether its check only passes because a restore has brought back its status from before the failure.
+    pub is_rolled_back: bool,
 }
 
 impl From<Absence> for Gone {
     fn from(absence: Absence) -> Self {
-        Gone { absence, since: None }
+        Gone { absence, since: None, is_rolled_back: false }
     }
 }
 

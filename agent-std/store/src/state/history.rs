@@ -77,6 +77,9 @@ pub(super) struct Head {
     lags: Vec<Lag>,
     /// Whether nothing was recorded since a restore.
     is_restored: bool,
+    /// See [`HistoryTable::restored_at`].
+    #[serde(skip_serializing_if = "is_zero")]
+    restored_at: StoredTime,
     /// When the limits were last applied to all records, and the bytes that were left.
     swept: StoredTime,
     swept_bytes: u64,
@@ -168,6 +171,11 @@ impl HistoryTable {
     /// The stored time until which the last batch has recorded.
     pub fn until(&self) -> StoredTime {
         self.head.until
+    }
+
+    /// When recording continued after the last restore, or 0. All that is earlier comes from the backup.
+    pub fn restored_at(&self) -> StoredTime {
+        self.head.restored_at
     }
 
     /// By how many milliseconds the leader's clock is behind the stored times.
@@ -321,7 +329,11 @@ impl HistoryTable {
             Arc::make_mut(&mut self.head).lags.push(lag);
         }
         self.add_gap(start..end);
-        Arc::make_mut(&mut self.head).until = end;
+        let head = Arc::make_mut(&mut self.head);
+        head.until = end;
+        if head.is_restored {
+            head.restored_at = end;
+        }
     }
 
     /// The time before the first batch needs no entry.

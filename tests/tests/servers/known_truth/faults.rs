@@ -115,8 +115,8 @@ impl Run {
         let start = self.truth.now();
         let http = &self.cluster.servers[leader].http;
         wait::until("the restore", SETTLE_TIMEOUT, || http.put_bytes("/v1/snapshot", &archive))?;
-        // "Checks have their status from the snapshot until their agents sync" (servers.md). "Alerts that are open in the
-        // snapshot are sent again", and for its other failures, a new leader "may report them sooner" (alerts.md).
+        // "Checks have their status from the snapshot until their agents sync" (servers.md). "Alerts that are open on the
+        // leader or in the snapshot are sent again" (alerts.md).
         for subject in self.truth.subjects() {
             if margins::possibly_down(&self.truth, &subject).iter().any(|span| span.contains(&saved)) {
                 self.truth.doubt(&subject, start.saturating_sub(AFTER)..self.truth.now());

@@ -5,6 +5,7 @@ use std::{
     io::{BufRead as _, BufReader, Write as _},
     net::{TcpListener, TcpStream},
     thread,
+    time::Instant,
 };
 
 use agent_tests::{
@@ -132,6 +133,23 @@ fn receives(receiver: &Receiver, host: &str, statuses: &[&str]) -> Result<()> {
 
 #[test]
 fn a_restore_only_repeats_the_alerts_of_hosts_that_still_fail() -> Result<()> {
+    restore_two_failures(|cluster, _| run(cluster, "snapshot restore backup").map(drop))
+}
+
+#[test]
+fn a_leader_that_takes_over_after_a_restore_counts_from_that_restore() -> Result<()> {
+    restore_two_failures(|cluster, receiver| {
+        // A leader that gets a receiver takes the alerts over, as it does after an election.
+        fs::write(cluster.servers[0].path("notify.json"), "{}")?;
+        run(cluster, "reload")?;
+        run(cluster, "snapshot restore backup")?;
+        becomes(cluster, "nas", "passing")?;
+        send_alerts(cluster, receiver, "6s")
+    })
+}
+
+/// Saves the snapshot `backup` with the alerts of two hosts. Only one of them still fails when `restore` is called.
+fn restore_two_failures(restore: impl FnOnce(&SecureCluster, &Receiver) -> Result<()>) -> Result<()> {
     let (cluster, receiver) = (SecureCluster::start(1)?, Receiver::start()?);
     let (nas, printer) = (Receiver::start()?, Receiver::start()?);
     send_alerts(&cluster, &receiver, "6s")?;
@@ -150,8 +168,14 @@ fn a_restore_only_repeats_the_alerts_of_hosts_that_still_fail() -> Result<()> {
     receives(&receiver, "nas", &["firing", "resolved"])?;
     receives(&receiver, "printer", &["firing", "resolved"])?;
 
-    run(&cluster, "snapshot restore backup")?;
+    let restored = Instant::now();
+    restore(&cluster, &receiver)?;
     receives(&receiver, "printer", &["firing", "resolved", "firing"])?;
+    printer.set_down(false);
+    receives(&receiver, "printer", &["firing", "resolved", "firing", "resolved"])?;
+    let messages = receiver.messages();
+    let end = messages.iter().flat_map(|message| list(&message["alerts"])).rfind(|alert| alert["node"] == "printer");
+    assert!(end.unwrap()["duration"].as_u64().unwrap() <= restored.elapsed().as_secs(), "{messages:?}");
     becomes(&cluster, "nas", "passing")?;
     receives(&receiver, "nas", &["firing", "resolved"])
 }

@@ -153,7 +153,11 @@ impl Entry {
     }
 
     /// Its symptom is not there.
-    pub fn miss(&mut self, Gone { absence, since }: Gone) {
+    pub fn miss(&mut self, Gone { absence, since, is_rolled_back }: Gone) {
+        let has_waited = self.absence == Some(Absence::Unknown) && absence != Absence::Unknown;
+        if let Some(reported) = self.reported_mut() {
+            reported.is_restored |= has_waited && is_rolled_back;
+        }
         if absence == Absence::Recovered && self.alert.phase == Phase::Waiting {
             self.lasted = Duration::ZERO;
             self.waited = Duration::ZERO;

@@ -144,6 +144,22 @@ fn a_check_that_waits_for_its_first_result_has_its_time_however_short_after_is()
 }
 
 #[test]
+fn the_wait_for_an_agent_after_a_restore_is_no_outage() {
+    let durations = [true, false].map(|stays_rolled_back| {
+        let mut waiting = Waiting::default();
+        let messages = (0..200).flat_map(|second| {
+            let absence = if second < 130 { Absence::Unknown } else { Absence::Recovered };
+            let gone = Gone { absence, since: None, is_rolled_back: second < 130 || stays_rolled_back };
+            let present = Vec::from_iter((second < 40).then(|| alert("a", true)));
+            waiting.tracker.observe(present, UnixTime(second * 1000), |_| gone);
+            waiting.advance(second)
+        });
+        Vec::from_iter(messages.filter(|it| it.1 == Resolved).map(|it| it.2[0].lasted()))
+    });
+    assert_eq!(durations, [[None], [Some(129)]]);
+}
+
+#[test]
 fn the_duration_of_an_alert_does_not_follow_a_step_of_the_clock() {
     let mut tracker = Tracker::default();
     let ends = (0..200).flat_map(|second| {

@@ -414,4 +414,14 @@ fn the_time_between_a_backup_and_its_restore_is_unknown() {
     assert_eq!(Vec::from_iter(gaps), [0..10, 15..20, 40..100]);
     let gap = restored.record(Scope::Cluster, "").unwrap().entries().last().unwrap();
     assert_eq!(gap.cause, "a backup of the earlier state was restored");
+    assert_eq!(restored.with_gap(StoredTime(110), UnixTime(120)).restored_at(), StoredTime(100));
+}
+
+#[test]
+fn the_time_of_a_restore_is_read_from_a_snapshot() {
+    // Never rewrite these bytes.
+    let part = b"\x81\xa4head\x82\xa5index\x07\xabrestored_at\x64";
+    let mut table = HistoryTable::default();
+    table.load(msgpack::from_record(part).unwrap());
+    assert_eq!(table.restored_at(), StoredTime(100));
 }
