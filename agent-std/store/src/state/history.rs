@@ -173,7 +173,7 @@ impl HistoryTable {
         self.head.until
     }
 
-    /// When recording continued after the last restore, or 0. All that is earlier comes from the backup.
+    /// The stored time of the last restore, or 0. All that is earlier comes from the backup.
     pub fn restored_at(&self) -> StoredTime {
         self.head.restored_at
     }
@@ -281,8 +281,10 @@ impl HistoryTable {
     }
 
     /// This history is from an archive. What has happened since the backup becomes a gap with the next batch.
-    pub(super) fn mark_restored(&mut self) {
+    pub(super) fn mark_restored(&mut self, unix: UnixTime) {
+        let now = self.now(unix);
         let head = Arc::make_mut(&mut self.head);
+        head.restored_at = now;
         head.term = 0;
         head.is_restored = true;
     }
@@ -331,9 +333,8 @@ impl HistoryTable {
         self.add_gap(start..end);
         let head = Arc::make_mut(&mut self.head);
         head.until = end;
-        if head.is_restored {
-            head.restored_at = end;
-        }
+        // The restore may have been dated with a greater lag, or by a clock that was ahead.
+        head.restored_at = head.restored_at.min(end);
     }
 
     /// The time before the first batch needs no entry.

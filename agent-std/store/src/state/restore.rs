@@ -8,6 +8,7 @@
 
 use std::{io::Read, sync::Arc};
 
+use agent_base::clock::UnixTime;
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use serde::{Deserialize, Serialize};
@@ -83,7 +84,7 @@ impl Change {
         state.indexes.offset = index - raft_index;
         state.indexes.restored = index;
         state.restored_by = staged.id.into();
-        state.history.mark_restored();
+        state.history.mark_restored(UnixTime(self.unix_millis));
         self.keep_removals(&mut state);
         self.keep_authorities(&mut state);
         self.state = state;

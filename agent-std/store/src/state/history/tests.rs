@@ -405,7 +405,9 @@ fn older_versions_read_the_history_as_nothing() {
 #[test]
 fn the_time_between_a_backup_and_its_restore_is_unknown() {
     let mut restored = filled().state().with_recorded_until(StoredTime(40)).history;
-    restored.mark_restored();
+    restored.mark_restored(UnixTime(90));
+    let seen_at = |unix| restored.with_gap(StoredTime::ZERO, UnixTime(unix)).restored_at().0;
+    assert_eq!([60, 95, 500].map(seen_at), [60, 90, 90]);
     restored.apply(
         HistoryChange { format: FORMAT, term: 1, gap_since: Some(StoredTime::ZERO), ..<_>::default() },
         UnixTime(100),
@@ -414,7 +416,7 @@ fn the_time_between_a_backup_and_its_restore_is_unknown() {
     assert_eq!(Vec::from_iter(gaps), [0..10, 15..20, 40..100]);
     let gap = restored.record(Scope::Cluster, "").unwrap().entries().last().unwrap();
     assert_eq!(gap.cause, "a backup of the earlier state was restored");
-    assert_eq!(restored.with_gap(StoredTime(110), UnixTime(120)).restored_at(), StoredTime(100));
+    assert_eq!(restored.with_gap(StoredTime(110), UnixTime(120)).restored_at(), StoredTime(90));
 }
 
 #[test]
