@@ -176,10 +176,7 @@ impl Symptoms {
             };
             let gone = |&(alert, former): &(&Alert, Option<Absence>)| {
                 let since = alert.catalog_check().and_then(|id| self.observer.status_since(key, id));
-                (
-                    alert.key(),
-                    Gone { absence: absence(alert, former), since, is_rolled_back: is_rolled_back(alert, state) },
-                )
+                (alert.key(), Gone { absence: absence(alert, former), since, is_undated: lacks_failure(alert, state) })
             };
             alerts.iter().map(gone).collect()
         })
@@ -233,7 +230,13 @@ impl Symptoms {
 fn is_rolled_back(alert: &Alert, state: &State) -> bool {
     let (Some(node), Some(id)) = (state.node(&alert.node), alert.catalog_check()) else { return false };
     let is_restored = node.checks.get(id).is_some_and(|check| check.modify_index < state.restored_index());
-    is_restored && UnixTime(node.status_since(id)) < alert.since
+    is_restored && lacks_failure(alert, state)
+}
+
+/// Whether the check of an alert has had its status since before the failure, according to a restored catalog.
+fn lacks_failure(alert: &Alert, state: &State) -> bool {
+    let (Some(node), Some(id)) = (state.node(&alert.node), alert.catalog_check()) else { return false };
+    state.restored_index() > 0 && node.checks.contains(id) && UnixTime(node.status_since(id)) < alert.since
 }
 
 /// Whether an alert is about a lost service that works again, on any node.

@@ -66,13 +66,13 @@ pub struct Gone {
     pub absence: Absence,
     /// When it has ended, if the catalog knows that.
     pub since: Option<UnixTime>,
-    /// Whether its check only passes because a restore has brought back its status from before the failure.
-    pub is_rolled_back: bool,
+    /// Whether a restore has taken the failure out of the catalog, so that no change of status dates its end.
+    pub is_undated: bool,
 }
 
 impl From<Absence> for Gone {
     fn from(absence: Absence) -> Self {
-        Gone { absence, since: None, is_rolled_back: false }
+        Gone { absence, since: None, is_undated: false }
     }
 }
 

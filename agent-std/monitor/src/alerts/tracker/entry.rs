@@ -153,10 +153,10 @@ impl Entry {
     }
 
     /// Its symptom is not there.
-    pub fn miss(&mut self, Gone { absence, since, is_rolled_back }: Gone) {
+    pub fn miss(&mut self, Gone { absence, since, is_undated }: Gone) {
         let has_waited = self.absence == Some(Absence::Unknown) && absence != Absence::Unknown;
         if let Some(reported) = self.reported_mut() {
-            reported.is_restored |= has_waited && is_rolled_back;
+            reported.is_restored |= has_waited && is_undated;
         }
         if absence == Absence::Recovered && self.alert.phase == Phase::Waiting {
             self.lasted = Duration::ZERO;

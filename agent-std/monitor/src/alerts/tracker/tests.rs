@@ -149,7 +149,7 @@ fn the_wait_for_an_agent_after_a_restore_is_no_outage() {
         let mut waiting = Waiting::default();
         let messages = (0..200).flat_map(|second| {
             let absence = if second < 130 { Absence::Unknown } else { Absence::Recovered };
-            let gone = Gone { absence, since: None, is_rolled_back: second < 130 || stays_rolled_back };
+            let gone = Gone { absence, since: None, is_undated: second < 130 || stays_rolled_back };
             let present = Vec::from_iter((second < 40).then(|| alert("a", true)));
             waiting.tracker.observe(present, UnixTime(second * 1000), |_| gone);
             waiting.advance(second)
