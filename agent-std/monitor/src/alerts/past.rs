@@ -191,7 +191,9 @@ impl<'a> Past<'a> {
         let later = &self.gaps[self.gaps.partition_point(|gap| gap.end <= time.start)..];
         let gaps = &later[..later.partition_point(|gap| gap.start < time.end)];
         let Some(last) = gaps.last() else { return length };
-        if gaps.len() > MAX_SYNCS {
+        // The gap of a restore is no crash.
+        let crashes = &gaps[gaps.partition_point(|gap| gap.start <= self.table.restored_at())..];
+        if crashes.len() > MAX_SYNCS {
             return length;
         }
         let confirmed = self.after - sync_time(self.after) + time.end.since(last.end);
