@@ -284,8 +284,13 @@ mod tests {
 
     fn receive(end: &(Port, UdpSocket)) -> Vec<u8> {
         let mut buf = [0; MAX_FRAME];
-        let len = end.1.recv(&mut buf).unwrap();
-        buf[14..len].to_vec()
+        loop {
+            match end.1.recv(&mut buf) {
+                // The kernel does not restart a read with a timeout after a signal.
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                received => return buf[14..received.unwrap()].to_vec(),
+            }
+        }
     }
 
     #[test]
@@ -337,7 +342,7 @@ mod tests {
         switch.set(ends[1].0, Conditions::default());
 
         switch.set(ends[2].0, Conditions { loss_per_mille: 300, ..Conditions::default() });
-        while ends[2].1.recv(&mut [0; MAX_FRAME]).unwrap() != 14 + 4 {} // "late", the last before the loss
+        while receive(&ends[2]) != b"late" {} // the last before the loss
         for i in 0..200u8 {
             ends[0].1.send(&frame(BROADCAST, 0, &[i])).unwrap();
             assert_eq!(receive(&ends[1]), [i]);
