@@ -91,13 +91,15 @@ fn of_lictors_client(case: &Value, first_leaf: &Value) -> Option<(u64, Value)> {
 pub fn match_the_recording(servers: Program, clients: Program) -> Result<()> {
     let network = Network::free(2)?;
     let mut server = Agent::start(network, 1, servers, Role::Server(1), &json!({"connect": {"enabled": true}}))?;
+    server.ready()?;
+    // A client that syncs during the first reconciliation of Consul's leader can lose its node's fields (rpc.md §8).
+    wait::until("the server's own node", SETTLE_TIMEOUT, || server.shows_check(&server.name, "serfHealth", "passing"))?;
     let ports = network.ports;
     let ports = json!({
         "http": ports.http, "dns": ports.dns, "server": ports.server, "serf_lan": ports.serf_lan,
         "sidecar_min_port": 21300, "sidecar_max_port": 21301,
     });
     let mut client = Agent::start(network, 2, clients, Role::Client(1), &json!({"node_name": "c1", "ports": ports}))?;
-    server.ready()?;
     client.ready()?;
     signs(&server, "")?;
     let address = network.address(2).to_string();
