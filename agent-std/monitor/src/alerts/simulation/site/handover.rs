@@ -1,6 +1,8 @@
 //! Orders of events after an election that the seeds are unlikely to find.
 
-use agent_base::model::{DeregisterRequest, RemovalReason};
+use std::time::Duration;
+
+use agent_base::model::{DeregisterRequest, RemovalReason, SnapshotRequest};
 use agent_store::state::{command::Command, history::Scope};
 use serde_json::json;
 
@@ -24,10 +26,14 @@ async fn site_with_failure() -> Site {
     site.network.set_time(EPOCH);
     site.network.elect(Some(0));
     run_until(&mut site, 0, 2_000).await;
-    let request = json!({"Node": "pi", "Check": {"CheckID": "disk", "Status": "critical", "Output": "full"}});
-    site.network.write(Command::Register(serde_json::from_value(request).unwrap()));
+    set_check(&site, "critical");
     run_until(&mut site, 0, 20_400).await;
     site
+}
+
+fn set_check(site: &Site, status: &str) {
+    let request = json!({"Node": "pi", "Check": {"CheckID": "disk", "Status": status, "Output": "full"}});
+    site.network.write(Command::Register(serde_json::from_value(request).unwrap()));
 }
 
 fn remove_check(site: &Site) {
@@ -76,4 +82,50 @@ async fn a_check_that_is_removed_just_before_a_crash_has_not_failed_in_the_gap()
         change_leader(&mut site, first_pass).await;
         assert_eq!(durations(site).await, [18, 18], "first pass at {first_pass}");
     }
+}
+
+/// Returns a site at 20 s that has just restored a snapshot. In it, a check fails that has no alert and has recovered since.
+async fn site_with_restored_failure() -> Site {
+    let mut site = Site::new(0);
+    site.after = Duration::from_secs(15);
+    site.network.set_time(EPOCH);
+    site.network.elect(Some(0));
+    run_until(&mut site, 0, 2_000).await;
+    set_check(&site, "critical");
+    run_until(&mut site, 0, 5_000).await;
+
+    let server = site.processes[0].as_ref().unwrap().server.clone();
+    let request = |op| SnapshotRequest { datacenter: server.datacenter().into(), op, ..<_>::default() };
+    let (_, archive) = server.snapshot(request(SnapshotRequest::SAVE), <_>::default()).await.unwrap();
+    set_check(&site, "passing");
+    run_until(&mut site, 0, 20_000).await;
+    server.snapshot(request(SnapshotRequest::RESTORE), archive).await.unwrap();
+    site
+}
+
+/// Returns whether the restored failure causes an alert if the leader crashes once for each of the `downtimes`. The check's agent
+/// reports the recovery 2.5 s after the last start.
+async fn alerts_after_restore(downtimes: &[u64]) -> bool {
+    let mut site = site_with_restored_failure().await;
+    for downtime in downtimes {
+        let crash = site.time + 2_500;
+        run_until(&mut site, 0, crash).await;
+        site.processes[0] = None;
+        site.network.elect(None);
+        run_until(&mut site, 0, crash + downtime).await;
+        site.start(0);
+        site.network.elect(Some(0));
+    }
+    let sync = site.time + 2_500;
+    run_until(&mut site, 0, sync).await;
+    set_check(&site, "passing");
+    run_until(&mut site, 0, sync + 60_000).await;
+    site.seen.messages.iter().flat_map(|(_, message)| &message.alerts).any(|alert| alert.check == "disk")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_failure_waits_for_its_agent_after_two_crashes_but_not_after_three() {
+    assert!(!alerts_after_restore(&[16_000]).await, "an alert after one crash");
+    assert!(!alerts_after_restore(&[1_000, 16_000]).await, "an alert after two crashes");
+    assert!(alerts_after_restore(&[1_000, 1_000, 16_000]).await, "no alert after three crashes");
 }
