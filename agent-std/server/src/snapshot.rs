@@ -45,6 +45,7 @@ use super::{
     endpoint::default_verdict,
     server::{CallError, Freshness, Server, Unanswered, outcome},
     support,
+    watched::is_watched,
 };
 
 /// How long a restore may still be completed by the next leader after leadership has changed.
@@ -335,7 +336,12 @@ fn packed(archive: &[u8]) -> Result<Packed, String> {
         spool.into_inner().map_err(IntoInnerError::into_error)?.finish()
     };
     let bytes = pack().map_err(|error| format!("failed to pack snapshot: {error}"))?;
-    Ok(Packed { meta, bytes, idle, features: state.features(), has_mesh: state.has_mesh() })
+    let mut features = state.features();
+    // An older server can store the hosts, but would show their secrets, and would not check them while it leads.
+    if state.nodes().any(is_watched) {
+        features.push(Feature::WATCHED_HOSTS);
+    }
+    Ok(Packed { meta, bytes, idle, features, has_mesh: state.has_mesh() })
 }
 
 fn write_state<W: Write>(state: &State, out: W) -> std::io::Result<W> {

@@ -56,6 +56,13 @@ fn the_addresses_of_0_3_move_to_the_servers() -> Result<()> {
     })?;
     assert!(cluster.manage(&["status"])?.contains("not checked"));
     cluster.manage(&["snapshot", "save", "backup"])?;
+    wait::until("an upgraded leader", SETTLE_TIMEOUT, || {
+        let _ = cluster.manage(&["operator", "raft", "transfer-leader", "-id=server-1"]);
+        let leader = cluster.get("/v1/status/leader")?.to_string();
+        wait::check(leader.contains(&format!("{}:", cluster.network.address(1))), || leader)
+    })?;
+    let refusal = cluster.manage(&["snapshot", "restore", "backup"]).unwrap_err().to_string();
+    assert!(refusal.contains("server-3") && refusal.contains("does not support watched hosts"), "{refusal}");
     restart(&mut cluster, 2, &new)?;
     wait::until("the restore", SETTLE_TIMEOUT, || cluster.manage(&["snapshot", "restore", "backup"]))?;
     follow(&cluster, &page, |host| host)?;
