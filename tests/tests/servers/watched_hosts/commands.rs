@@ -138,3 +138,16 @@ fn a_service_moves_both_ways_with_its_maintenance() -> Result<()> {
     assert_eq!(cluster.get("/v1/catalog/node/nas")?, json!(null));
     Ok(())
 }
+
+#[test]
+fn a_restore_names_the_hosts_that_it_drops() -> Result<()> {
+    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    run(&cluster, &register("NAS", &page))?;
+    run(&cluster, "snapshot save backup")?;
+    run(&cluster, &register("camera", &page))?;
+    run(&cluster, &register("printer", &page))?;
+
+    has(&run(&cluster, "snapshot restore backup")?, "the snapshot lacks them: camera, printer.");
+    assert_eq!(run(&cluster, "snapshot restore backup")?.trim(), "Restored snapshot");
+    Ok(())
+}
