@@ -13,6 +13,7 @@ mod hosts;
 pub(crate) mod writes;
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
@@ -31,7 +32,7 @@ use agent_base::{
 use agent_config::definition::Check;
 use agent_health::Finding;
 use agent_rpc::Rpc;
-use agent_store::state::NodeEntry;
+use agent_store::state::{NodeEntry, NodeKey};
 use tokio::{
     sync::Semaphore,
     task::JoinSet,
@@ -127,6 +128,11 @@ impl Server {
     /// Sets whether this server refuses to register checks. It then accepts none for watched hosts while it leads.
     pub fn block_watched_hosts(&self, is_blocked: bool) {
         self.shared.watched.is_blocked.store(is_blocked, Ordering::Relaxed);
+    }
+
+    /// Returns the watched hosts that are critical or warning without a current result, for example after a restore.
+    pub fn unconfirmed_failures(&self) -> BTreeSet<NodeKey> {
+        self.shared.hosts().unconfirmed_failures()
     }
 }
 

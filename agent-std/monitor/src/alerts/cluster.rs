@@ -89,6 +89,11 @@ impl ClusterAlerts {
             self.leading = Some(Leading::take_over(server, view.term, format, after, clock()));
         }
         let Some(leading) = &mut self.leading else { return };
+        // The state is read afterwards, so that it has the results that have ended a wait.
+        if leading.symptoms.end_waits(|| server.unconfirmed_failures()) {
+            // The history has the wait as a failure. The time of the record tells the next leader that its end was seen.
+            leading.outbox.set_changed(true);
+        }
         let now = clock();
         let state = server.store().state();
         leading.observe(server, &state, now).await;
@@ -162,7 +167,7 @@ impl Leading {
     async fn observe(&mut self, server: &Server, state: &State, now: Now) {
         if self.outbox.follow_restores(state.restored_index(), || stored(state), now) {
             long_work::begins().await;
-            self.symptoms = Symptoms::default();
+            self.symptoms = Symptoms::after_restore(server.unconfirmed_failures(), &self.outbox.tracker);
             self.is_restored = true;
             self.history_clock = (state.history().now(now.unix), now.elapsed);
         }

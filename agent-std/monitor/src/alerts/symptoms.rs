@@ -9,7 +9,7 @@ use std::{
 use agent_base::{
     clock::{Elapsed, Now, UnixTime},
     model::{PASSING, Silence},
-    site,
+    site, watched,
 };
 use agent_health::{Absence, Finding, NodeKind, ProblemKind, Silences, Symptom, sites::Presence};
 use agent_store::state::{NodeEntry, Nodes, State, history::Scope};
@@ -45,6 +45,8 @@ pub struct Symptoms {
     has_begun: bool,
     /// Until when the agents may still correct what a restore has brought back.
     sync_until: Option<Elapsed>,
+    /// The watched hosts that only fail according to that restore. The tracker does not get their failures yet.
+    awaited_hosts: BTreeSet<NodeKey>,
     /// Only nodes with symptoms.
     by_node: BTreeMap<NodeKey, Vec<Alert>>,
     sites: Sites,
@@ -62,6 +64,30 @@ pub struct Symptoms {
 }
 
 impl Symptoms {
+    /// Starts over after a restore. The `unconfirmed` failures of watched hosts wait for a result, unless `tracker` has them already.
+    pub fn after_restore(mut unconfirmed: BTreeSet<NodeKey>, tracker: &Tracker) -> Self {
+        for (alert, absence) in tracker.followed() {
+            if absence.is_none() && alert.check == watched::CHECK {
+                unconfirmed.remove(&key_of(&alert.node));
+            }
+        }
+        Symptoms { awaited_hosts: unconfirmed, ..Symptoms::default() }
+    }
+
+    /// Ends the wait of each host that is no longer `unconfirmed`, and all waits after [`SYNC_AFTER_RESTORE`]. Returns whether
+    /// any has ended.
+    pub fn end_waits(&mut self, unconfirmed: impl FnOnce() -> BTreeSet<NodeKey>) -> bool {
+        if self.awaited_hosts.is_empty() {
+            return false;
+        }
+        let count = self.awaited_hosts.len();
+        let unconfirmed = if self.sync_until.is_some() { unconfirmed() } else { BTreeSet::new() };
+        self.awaited_hosts.retain(|host| unconfirmed.contains(host));
+        let has_ended = self.awaited_hosts.len() < count;
+        self.is_changed |= has_ended;
+        has_ended
+    }
+
     /// Takes the present state and findings. Returns whether other silences apply than before.
     pub fn update(&mut self, state: &State, findings: Vec<Finding>, now: Now) -> bool {
         let is_first = !std::mem::replace(&mut self.has_begun, true);
@@ -141,7 +167,11 @@ impl Symptoms {
 
     /// The symptoms that are there.
     pub fn present(&self) -> impl Iterator<Item = &Alert> {
-        self.by_node.values().flatten()
+        self.by_node.values().flatten().filter(|alert| !self.is_awaited(alert))
+    }
+
+    fn is_awaited(&self, alert: &Alert) -> bool {
+        alert.check == watched::CHECK && self.awaited_hosts.contains(&key_of(&alert.node))
     }
 
     /// Says why the symptoms of some alerts of one node are not there. Each alert comes with the reason until now.
@@ -161,6 +191,9 @@ impl Symptoms {
                 if alert.is_of_site() {
                     let site = site::of_selector(&alert.check).unwrap_or_default();
                     return if self.has_sites { self.sites.absence(site) } else { Absence::Removed };
+                }
+                if self.is_awaited(alert) {
+                    return if former == Some(Absence::Recovered) { Absence::Recovered } else { Absence::Unknown };
                 }
                 if awaits_sync && former != Some(Absence::Recovered) && is_rolled_back(alert, state) {
                     return Absence::Unknown;
@@ -206,7 +239,12 @@ impl Symptoms {
                     ..Alert::new(symptom, state.history().timeline().shown(loss.start))
                 };
             }
-            let since = self.observer.status_since(key, check.id()).unwrap_or(now.unix);
+            // A restored check has no date, and the tracker does not keep the start of a host that was awaited.
+            let first_seen = || {
+                let known = self.by_node.get(key).filter(|_| check.id() == watched::CHECK)?;
+                known.iter().find(|alert| alert.check == watched::CHECK).map(|alert| alert.since)
+            };
+            let since = self.observer.status_since(key, check.id()).or_else(first_seen).unwrap_or(now.unix);
             let phase = if self.observer.is_waiting(key, check.id()) { Phase::Waiting } else { Phase::Failing };
             Alert { phase, ..Alert::new(symptom, since) }
         };

@@ -1,13 +1,13 @@
 //! The watched hosts of the catalog, their tasks, and until when their statuses are current.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     sync::Arc,
     time::Duration,
 };
 
 use agent_base::{
-    model::{CRITICAL, CheckDefinition},
+    model::{CRITICAL, CheckDefinition, PASSING},
     watched::CHECK,
 };
 use agent_config::definition::first_run_step;
@@ -126,6 +126,13 @@ impl Hosts {
     pub fn unchecked(&self) -> Vec<u64> {
         let now = Instant::now();
         self.by_key.values().filter(|host| !host.is_current(now)).map(|host| host.entry.node.create_index).collect()
+    }
+
+    pub(super) fn unconfirmed_failures(&self) -> BTreeSet<NodeKey> {
+        let now = Instant::now();
+        let fails = |host: &Host| host.check().is_some_and(|check| check.status() != PASSING);
+        let unconfirmed = self.by_key.iter().filter(|(_, host)| !host.is_current(now) && fails(host));
+        unconfirmed.map(|(key, _)| Arc::clone(key)).collect()
     }
 
     pub(super) fn findings(&self) -> Vec<Finding> {

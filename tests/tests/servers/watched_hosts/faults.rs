@@ -181,6 +181,39 @@ fn restore_two_failures(restore: impl FnOnce(&SecureCluster, &Receiver) -> Resul
 }
 
 #[test]
+fn a_restored_failure_has_no_alert_before_its_first_result() -> Result<()> {
+    let (cluster, receiver) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (nas, printer) = (Receiver::start()?, Receiver::start()?);
+    for (host, page) in [("nas", &nas), ("printer", &printer)] {
+        page.set_down(true);
+        run(&cluster, &(register(host, page) + " -timeout=1m"))?;
+    }
+    run(&cluster, "snapshot save backup")?;
+    send_alerts(&cluster, &receiver, "2s")?;
+    for host in ["nas", "printer"] {
+        receives(&receiver, host, &["firing"])?;
+        run(&cluster, &format!("services deregister -id={host}"))?;
+        receives(&receiver, host, &["firing", "resolved"])?;
+    }
+    let address = nas.url("").replace("http://", "");
+    drop(nas);
+    let silent = wait::until("the port", SETTLE_TIMEOUT, || Ok(TcpListener::bind(&address)?))?;
+
+    run(&cluster, "snapshot restore backup")?;
+    receives(&receiver, "printer", &["firing", "resolved", "firing"])?;
+    receives(&receiver, "nas", &["firing", "resolved"])?;
+    drop(silent);
+    receives(&receiver, "nas", &["firing", "resolved", "firing"])?;
+    let messages = receiver.messages();
+    let start = |host: &str| {
+        let mut alerts = messages.iter().flat_map(|message| list(&message["alerts"]));
+        alerts.rfind(|alert| alert["node"] == host).unwrap()["since"].as_str().unwrap()
+    };
+    assert_eq!(start("nas"), start("printer"), "both alerts count from the restore");
+    Ok(())
+}
+
+#[test]
 fn an_outage_is_that_of_the_host_and_its_removal_ends_the_alert() -> Result<()> {
     let (cluster, page, receiver) = (SecureCluster::start(1)?, Receiver::start()?, Receiver::start()?);
     send_alerts(&cluster, &receiver, "1s")?;
