@@ -24,8 +24,8 @@ use tempfile::TempDir;
 
 use crate::{Result, http::Client, process::Process, skip, wait};
 
-/// Seconds after which a namespace ends, even if the test was killed.
-const LIFE: &str = "300";
+/// Time after which a namespace ends, even if the test was killed.
+pub(crate) const LIFE: Duration = Duration::from_secs(300);
 /// Making a namespace takes milliseconds. The limit is higher, because the machine may also be compiling.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -59,7 +59,7 @@ impl Switch {
     pub fn new() -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("lictor-hosts-").tempdir()?;
         let script = "ip link add switch type bridge && ip link set switch up";
-        Ok(Switch { holder: hold("switch", &["--net"], script, folder.path())?, folder })
+        Ok(Switch { holder: hold("switch", &["--net"], script, folder.path(), LIFE)?, folder })
     }
 
     /// Connects a new host.
@@ -80,7 +80,7 @@ impl Switch {
              {{ [ ! -e /dev/log ] || mount --bind {0}/log /dev/log; }}",
             folder.display()
         );
-        let holder = hold(&name, &["--net", "--mount"], &script, &folder)?;
+        let holder = hold(&name, &["--net", "--mount"], &script, &folder, LIFE)?;
         let (id, port) = (holder.id(), address.octets()[3]);
         let plug = format!(
             "ip link add port{port} type veth peer name eth0 netns {id} && ip link set port{port} master switch up"
@@ -158,14 +158,17 @@ pub(crate) fn inside<T: Send>(network: &File, work: impl FnOnce() -> Result<T> +
     })
 }
 
-/// Starts a process that runs `script` in new namespaces, and then does nothing but keep them open.
-pub(crate) fn hold(name: &str, kinds: &[&str], script: &str, folder: &Path) -> Result<Process> {
+/// Starts a process that runs `script` in new namespaces, and then does nothing but keep them open for `life`.
+///
+/// # Errors
+/// The script fails.
+pub fn hold(name: &str, kinds: &[&str], script: &str, folder: &Path, life: Duration) -> Result<Process> {
     if !geteuid().is_root() {
         skip::test("network namespaces need root");
     }
     let (log, ready) = (folder.join(format!("{name}.log")), "furnished");
     let mut command = Command::new("unshare");
-    command.args(kinds).args(["sh", "-c", &format!("{script} && echo {ready} && exec sleep {LIFE}")]);
+    command.args(kinds).args(["sh", "-c", &format!("{script} && echo {ready} && exec sleep {}", life.as_secs())]);
     let mut holder = Process::start(name, command, &log)?;
     wait::until(&format!("{name}'s namespaces"), START_TIMEOUT, || {
         let made = holder.log().contains(ready);
@@ -177,7 +180,8 @@ pub(crate) fn hold(name: &str, kinds: &[&str], script: &str, folder: &Path) -> R
     Ok(holder)
 }
 
-fn enter(holder: u32, kinds: &[&str], program: impl AsRef<Path>) -> Command {
+/// Returns a command that runs in the namespaces of the process `holder`.
+pub fn enter(holder: u32, kinds: &[&str], program: impl AsRef<Path>) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--target={holder}")).args(kinds).arg(program.as_ref());
     command

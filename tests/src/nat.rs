@@ -54,7 +54,7 @@ pub struct Namespace(Arc<File>);
 impl Namespace {
     fn new() -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let holder = hosts::hold("namespace", &["--net"], "ip link set lo up", folder.path())?;
+        let holder = hosts::hold("namespace", &["--net"], "ip link set lo up", folder.path(), hosts::LIFE)?;
         Ok(Namespace(Arc::new(File::open(format!("/proc/{}/ns/net", holder.id()))?)))
     }
 

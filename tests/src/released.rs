@@ -55,6 +55,21 @@ impl Release {
         Ok(program)
     }
 
+    /// Returns the directory with its Debian packages, which are built once. They have the firmware of the emulated board.
+    ///
+    /// # Errors
+    /// The build fails.
+    pub fn packages(self) -> Result<PathBuf> {
+        let sources = sources(self.commit, self.commit)?;
+        let packages = sources.join("target/package");
+        let _until_packed = lock("packages")?;
+        if !packages.join(format!("lictor-firmware_{}_all.deb", self.version)).exists() {
+            run(cargo(&sources).args(["xtask", "package"]))?;
+            run(cargo(&sources).args(["xtask", "package", "--firmware", "mps2-an386"]))?;
+        }
+        Ok(packages)
+    }
+
     fn is_version_of(self, program: &Path) -> Result<bool> {
         let output = Command::new(program).arg("version").output();
         let output = output.map_err(|error| format!("{}: {error}", program.display()))?;

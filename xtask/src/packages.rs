@@ -54,12 +54,19 @@ pub const CHECKS: [Package; 4] = [
 ];
 /// Checks a package against Debian's policy.
 pub const LINTIAN: Package = Package { name: "lintian", provides: "lintian" };
-/// What the tests of our packages need: Debian systems, a judge of packages, and other processors.
-pub const PACKAGES: [Package; 3] = [
-    Package { name: "debootstrap", provides: "debootstrap" },
+/// Installs Debian into a directory.
+const DEBOOTSTRAP: Package = Package { name: "debootstrap", provides: "debootstrap" };
+/// What a virtual machine with our packages needs: its system, its disk, its emulator and its DHCP server.
+pub const VIRTUAL_MACHINE: [Package; 5] = [
+    DEBOOTSTRAP,
+    Package { name: "e2fsprogs", provides: "mke2fs" },
+    Package { name: "qemu-system-x86", provides: "qemu-system-x86_64" },
+    DNSMASQ,
     LINTIAN,
-    Package { name: "qemu-user-static", provides: "qemu-arm-static" },
 ];
+/// What the tests of our packages need: Debian systems, a judge of packages, and other processors.
+pub const PACKAGES: [Package; 3] =
+    [DEBOOTSTRAP, LINTIAN, Package { name: "qemu-user-static", provides: "qemu-arm-static" }];
 /// A receiver of alerts.
 pub const ALERTMANAGER: Package = Package { name: "prometheus-alertmanager", provides: "prometheus-alertmanager" };
 /// The program that the manual uses for alerts by email and chat, and what its test needs for a mail server.

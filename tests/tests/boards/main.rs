@@ -19,6 +19,8 @@ mod esp32_boot;
 mod esp_idf;
 #[cfg(feature = "long")]
 mod esphome;
+#[cfg(feature = "long")]
+mod first_year;
 mod flash_settings;
 mod flash_tools;
 #[cfg(feature = "long")]
@@ -70,8 +72,6 @@ mod templates;
 #[cfg(feature = "long")]
 mod token_rotation;
 mod tutorial;
-#[cfg(feature = "long")]
-mod tutorial_package;
 #[cfg(feature = "long")]
 mod two_sites;
 #[cfg(feature = "long")]

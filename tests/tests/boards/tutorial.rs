@@ -1,6 +1,7 @@
 //! Follows docs/tutorial.md and docs/grow.md word by word, as a user with `sudo`, and compares the output that they show.
 //!
-//! The machines have no internet, no systemd and no SSH server, so the test has stand-ins for those.
+//! The machines have no internet, no systemd and no SSH server, so the test has stand-ins for those. The long test
+//! `first_year` has the real systemd and the packages.
 
 use agent_tests::{
     pages::{
@@ -36,12 +37,12 @@ pub fn install_files() -> &'static str {
 const WATCH_DNS: &str =
     "sh -c 'while sleep 0.2; do dig +tries=1 @127.0.0.1 -p 8600 thermo.service.consul | grep status: >> dns; done'";
 
-/// Follows both pages on machines on which the command `install` installs the packages.
-pub fn follow(install: &'static str) {
+#[test]
+fn the_first_page_works_as_printed_and_the_cluster_grows() {
     let machines = [
         ("", Instead(SERVERS, SYSTEMD)),
         ("sudo apt install", Skips("it needs the internet; the test installs the packages itself")),
-        ("", Instead(SERVERS, install)),
+        ("", Instead(SERVERS, install_files())),
         ("", Instead(ONE, NTFY_NAME)),
         ("", StartsInstead(ONE, NTFY)),
         ("", Instead(SERVERS, USERS)),
@@ -117,8 +118,3 @@ const GROW: Part = Part {
         ("", ShowsInstead("server-3", "dig +short @127.0.0.1 -p 8600 thermo.service.consul", "10.0.0.1")),
     ],
 };
-
-#[test]
-fn the_first_page_works_as_printed_and_the_cluster_grows() {
-    follow(install_files());
-}

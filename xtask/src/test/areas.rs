@@ -185,8 +185,8 @@ pub const MODULES: &[Module] = &[
     module("tls_peers", Peers, 15),
     module("setup", Boards, 45),
     module("tutorial", Boards, 85),
-    // It builds the program for a release.
-    Module { name: "tutorial_package", area: Boards, seconds: 1200, alone: false, long: true },
+    // It builds the packages of two releases, and boots a virtual machine several times.
+    Module { name: "first_year", area: Boards, seconds: 3600, alone: true, long: true },
     // It waits for a heartbeat deadline.
     Module { name: "two_sites", area: Boards, seconds: 200, alone: false, long: true },
     module("ui_access", Cli, 50),
@@ -267,7 +267,7 @@ impl Module {
             "load_balancer" => &[packages::HAPROXY],
             "package" | "processors" => &packages::PACKAGES,
             "patroni" => &packages::PATRONI,
-            "tutorial_package" => &[packages::LINTIAN],
+            "first_year" => &packages::VIRTUAL_MACHINE,
             "ui_phone" => &[packages::CADDY],
             "windows" => &packages::WINE,
             _ => &[],
@@ -276,7 +276,7 @@ impl Module {
 
     /// Whether it runs `cargo xtask package`, which replaces the files that an earlier run has packed.
     pub fn packs(&self) -> bool {
-        ["c_archive", "package", "processors", "tutorial_package", "windows"].contains(&self.name)
+        ["c_archive", "first_year", "package", "processors", "windows"].contains(&self.name)
     }
 
     /// Whether it may start other firmware than the default one of the smallest board.

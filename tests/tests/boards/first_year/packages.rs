@@ -1,10 +1,24 @@
-//! Follows the first two pages of the manual with the Debian packages that users install.
+//! Builds the Debian packages that users install.
 
-use std::process::{Command, Stdio};
+use std::{
+    env,
+    path::PathBuf,
+    process::{Command, Stdio},
+};
 
 use agent_tests::xtask;
 
-use crate::tutorial;
+/// Returns the folder with both packages. They have the program `LICTOR_BIN` if that is set, and else a release build.
+pub fn build() -> PathBuf {
+    match env::var("LICTOR_BIN") {
+        Ok(program) => pack(&["--program", &program]),
+        Err(_) => pack(&[]),
+    };
+    let folder = pack(&["--firmware", "mps2-an386"]);
+    check_archive(&folder);
+    check_with_lintian(&folder);
+    folder.into()
+}
 
 /// Runs `cargo xtask package`, and returns the folder of the packages.
 fn pack(arguments: &[&str]) -> String {
@@ -26,23 +40,4 @@ fn check_with_lintian(folder: &str) {
     let package = format!("{folder}/lictor-firmware_{}_all.deb", env!("CARGO_PKG_VERSION"));
     let output = Command::new("lintian").args(["--allow-root", "--fail-on=error,warning", &package]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
-}
-
-#[test]
-fn the_first_page_works_with_the_packages() {
-    pack(&[]);
-    let folder = pack(&["--firmware", "mps2-an386"]);
-    check_archive(&folder);
-    check_with_lintian(&folder);
-    // Each machine has its own layer over /usr, and an empty list of packages.
-    let install = format!(
-        "set -e; mkdir -p /run/layer/upper /run/layer/work /var/lib/dpkg
-        rm /usr/local/bin/lictor
-        mount -t overlay none -o lowerdir=/usr,upperdir=/run/layer/upper,workdir=/run/layer/work /usr
-        mount --bind /opt/bin /usr/local/bin
-        : > /var/lib/dpkg/status
-        dpkg --install --force-depends {folder}/lictor_*_$(dpkg --print-architecture).deb {folder}/lictor-firmware_*.deb
-        test $(command -v lictor) = /usr/bin/lictor"
-    );
-    tutorial::follow(install.leak());
 }

@@ -1,0 +1,144 @@
+//! The server and its network, and what their owner does again and again.
+
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, SystemTime},
+};
+
+use agent_tests::{
+    Result,
+    pages::{Block, blocks, has_lines},
+    peers::root,
+    wait,
+};
+
+use super::{
+    TIMEOUT, card,
+    machine::{DISK, Machine},
+    router::Router,
+};
+
+/// Prints what the user has set up, without times and without what a new machine may change.
+const INVENTORY: &str = r#"lictor status | grep -v '^Versions' | sed 's/(in [^)]*)//'
+lictor catalog nodes | awk '{ print $1, $(NF - 1) }'
+lictor catalog nodes -node-meta=site:cabin
+lictor services list
+lictor acl token list | grep '^AccessorID' | sort
+lictor kv get colour
+lictor keyring -list | grep '='
+for name in oven.node pump.node nas.service printer.service web.service thermo.service thermo.service.cabin.site; do
+  echo $name $(dig +short @127.0.0.1 -p 8600 $name.consul | sort)
+done
+curl -s -H 'X-Forwarded-For: 10.0.0.9' 127.0.0.1:8500/v1/catalog/nodes | head -c 60"#;
+
+pub struct Household {
+    pub pi: Machine,
+    pub router: Router,
+}
+
+impl Household {
+    /// Boots a new machine, which gets the address 10.0.0.1. For `packages`, see [`card::write`].
+    pub fn new(packages: &[(&str, &Path)]) -> Result<Self> {
+        let mut router = Router::new()?;
+        router.lease("10.0.0.1")?;
+        Ok(Household { pi: new_machine(&router, packages)?, router })
+    }
+
+    /// Replaces the machine by one with a new disk.
+    pub fn replace_machine(&mut self, packages: &Path) -> Result<()> {
+        self.pi.cut_power()?;
+        self.pi = new_machine(&self.router, &[(".", packages)])?;
+        Ok(())
+    }
+
+    /// Cuts the power, and boots with this time on the clock.
+    pub fn power_cut(&mut self, clock: SystemTime) -> Result<()> {
+        self.pi.cut_power()?;
+        self.pi = Machine::boot(&self.router, clock)?;
+        Ok(())
+    }
+
+    /// Sets the clock, as NTP would.
+    pub fn correct_clock(&self) -> Result<()> {
+        let now = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
+        self.pi.run(&format!("sudo date --set=@{now}")).map(drop)
+    }
+
+    /// Runs the commands of a page or of its section, and compares the output and the alerts that it shows.
+    pub fn follow(&self, page: &str, heading: Option<&str>) -> Result<()> {
+        let is_alert = |block: &Block| ["CRITICAL", "RESOLVED"].iter().any(|word| block.text.starts_with(word));
+        let mut blocks = section(page, heading)?.into_iter().peekable();
+        while let Some(block) = blocks.next() {
+            if is_alert(&block) {
+                self.receives(0, &block.text)?;
+                continue;
+            }
+            let shown = blocks.next_if(|next| next.language.is_some() && !is_alert(next));
+            let shown = shown.map(|block| block.text).unwrap_or_default();
+            if ["lictor status", "lictor history"].iter().any(|query| block.text.starts_with(query)) {
+                self.pi.shows(&block.text, &shown)?;
+            } else {
+                self.pi.prints(&block.text, &shown)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a mark for [`Household::receives`].
+    pub fn now(&self) -> usize {
+        self.router.messages().len()
+    }
+
+    /// Waits until the phone has got these lines since the mark `since`.
+    pub fn receives(&self, since: usize, lines: &str) -> Result<()> {
+        wait::until("the alert", TIMEOUT, || has_lines(&self.router.messages()[since..], lines))
+    }
+
+    /// The NAS fails and recovers. Both must reach the phone and DNS.
+    pub fn outage(&mut self) -> Result<()> {
+        const LOOKUP: &str = "dig @127.0.0.1 -p 8600 nas.service.consul";
+        self.pi.shows(LOOKUP, "nas.service.consul. … 10.0.0.2")?;
+        let before = self.now();
+        self.router.kill("nas")?;
+        self.receives(before, "CRITICAL nas…refused…")?;
+        self.pi.prints(LOOKUP, "…NXDOMAIN…")?;
+        let before = self.now();
+        self.router.start_nas()?;
+        self.receives(before, "RESOLVED nas…")
+    }
+
+    /// Starts the emulated boards, which lose their power with the machine, and waits until nothing fails.
+    pub fn recovers(&self) -> Result<()> {
+        self.pi.shows("lictor status", "Servers 1 server-1 (leader)")?;
+        self.pi.run("lictor device setup oven pump")?;
+        self.pi.shows("lictor status -check", "LICTOR OK…")
+    }
+
+    /// Returns `status`, the lists and DNS as text.
+    pub fn inventory(&self) -> Result<String> {
+        self.pi.run(INVENTORY)
+    }
+
+    /// Checks that the inventory is the same as `before`, also after the agent's sync with the catalog.
+    pub fn has_inventory(&self, before: &str) -> Result<()> {
+        self.pi.shows(INVENTORY, before)?;
+        wait::holds("the inventory", Duration::from_secs(30), || has_lines(&self.inventory()?, before))
+    }
+}
+
+/// Returns the blocks of a page, or of its section with this heading.
+pub fn section(page: &str, heading: Option<&str>) -> Result<Vec<Block>> {
+    let text = fs::read_to_string(root().join(page))?;
+    let Some(heading) = heading else { return Ok(blocks(&text)) };
+    let found = text.split("\n## ").find(|section| section.lines().next() == Some(heading));
+    Ok(blocks(found.ok_or_else(|| format!("{page} has no section {heading:?}"))?))
+}
+
+fn new_machine(router: &Router, packages: &[(&str, &Path)]) -> Result<Machine> {
+    card::write(&router.path(DISK), packages)?;
+    let machine = Machine::boot(router, SystemTime::now())?;
+    machine.write("/etc/ssl/certs/ca-certificates.crt", fs::read(router.path("ntfy/consul-agent-ca.pem"))?)?;
+    machine.shows("ip route", "default via 10.0.0.254…")?;
+    Ok(machine)
+}
