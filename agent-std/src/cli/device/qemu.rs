@@ -11,13 +11,15 @@ use std::{
     process::Command,
 };
 
-use agent_base::os::has_unix_sockets;
-use agent_embedded::provision::{Ports, Settings};
+use agent_base::{bind, os::has_unix_sockets};
+use agent_embedded::provision::{Network, Ports, Settings};
 
 use super::flash::{BOARDS, Places};
 
 /// Size of the page for settings, and of the page for credentials, in bytes.
 const PAGE: u64 = 4096;
+/// In QEMU's default network 10.0.2.0/24, this address stands for the host.
+const HOST_ALIAS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);
 
 /// QEMU's options for a board.
 #[derive(Debug)]
@@ -131,15 +133,34 @@ impl Emulated<'_> {
             }
             None => command.args(["-serial", "null"]),
         };
+        let network = settings.as_ref().and_then(other_network).map(|net| format!(",net={net}/24")).unwrap_or_default();
         let forward = settings.filter(|settings| !settings.is_remote()).and_then(|settings| {
             let (ip, gossip) = settings.advertise?;
             Some(forward(SocketAddrV4::new(Ipv4Addr::from(ip), gossip), settings.ports, ports))
         });
-        command.args(["-netdev", &format!("user,id=lan{}", forward.unwrap_or_default())]);
+        command.args(["-netdev", &format!("user,id=lan{network}{}", forward.unwrap_or_default())]);
         let mac = mac.map(|address| format!(",{}={address}", machine.mac)).unwrap_or_default();
         command.args([machine.card[0], &format!("{}{mac}", machine.card[1])]);
         Ok(command)
     }
+}
+
+/// Returns a network for the board if QEMU's default contains a server, which the board would look for on its own link. A
+/// virtual machine of VirtualBox or QEMU has such an address.
+fn other_network(settings: &Settings<'_>) -> Option<Ipv4Addr> {
+    let mut used: Vec<Ipv4Addr> =
+        settings.seeds.iter().filter_map(|seed| seed.split(':').next()?.parse().ok()).collect();
+    let needs_default = used.contains(&HOST_ALIAS) && bind::is_missing(HOST_ALIAS.into());
+    if needs_default || !matches!(settings.network, Network::Dhcp) {
+        return None;
+    }
+    used.extend(settings.advertise.map(|(ip, _)| Ipv4Addr::from(ip)));
+    let is_free = |network: &Ipv4Addr| used.iter().all(|address| address.octets()[..3] != network.octets()[..3]);
+    if is_free(&HOST_ALIAS) {
+        return None;
+    }
+    // 198.18.0.0/15 is reserved for tests (RFC 2544), so the board's checks have no target there.
+    (0..=u8::MAX).map(|number| Ipv4Addr::new(198, 19, number, 0)).find(is_free)
 }
 
 /// Forwards the advertised address to the board, and perhaps the board's DNS port on the same IP address.
@@ -217,6 +238,17 @@ mod tests {
         has("hostfwd=udp:127.0.0.5:8311-:8301,hostfwd=tcp:127.0.0.5:8311-:8301,hostfwd=udp:127.0.0.5:8600-:8600");
         has("nic,netdev=lan,macaddr=02:00:00:00:00:07");
         has("unix:/run/port,server=on");
+    }
+
+    #[test]
+    fn the_network_of_a_board_has_no_server() {
+        let network = |seeds: &[&str]| {
+            let settings = Settings { seeds: seeds.iter().copied().collect(), ..Settings::default() };
+            other_network(&settings).map(|network| network.to_string())
+        };
+        assert_eq!(network(&["10.0.3.15:8301", "server.lan"]), None);
+        assert_eq!(network(&["10.0.2.15:8301"]).unwrap(), "198.19.0.0");
+        assert_eq!(network(&["198.19.0.1", "10.0.2.15"]).unwrap(), "198.19.1.0");
     }
 
     #[test]
