@@ -133,7 +133,7 @@ impl Hardware {
     pub fn advice(&self) -> String {
         let network = match (&self.link, &self.wifi) {
             (Link::Emulator, _) => {
-                return "Check that no firewall keeps it from this machine's own address.".to_owned();
+                return "Check that the firmware is for this kind of board, and that no firewall keeps it from this machine's own address.".to_owned();
             }
             (_, Some(wifi)) => format!(
                 "Check the password of the Wi-Fi network {:?}, that it has 2.4 GHz and WPA2, and that it is no guest network",
@@ -191,11 +191,22 @@ fn serial_port(context: &mut Context<'_>) -> Result<String, String> {
                    its port with -port"
                 .to_owned(),
         ),
-        // The port may be that of a Zigbee stick, which espflash leaves alone, because it is not the right chip.
-        [one] => Ok(one.clone()),
+        [one] => confirm_port(context, one).map(|()| one.clone()),
         _ if context.terminal.can_ask => Ok(ports[ask::choice(context, "Number of the board's port", &ports)?].clone()),
         _ => Err(format!("There are several serial ports. Pass the board's with -port: {}", ports.join(", "))),
     }
+}
+
+/// With a cable that carries no data, the only port is that of another device, such as a Zigbee stick. espflash resets that,
+/// and overwrites it if it has the same chip.
+fn confirm_port(context: &mut Context<'_>, port: &str) -> Result<(), String> {
+    context.complain(&format!("The only serial port is {port}"));
+    if context.terminal.can_ask && !ask::confirm(context, "Is that your board, whose chip may be overwritten?")? {
+        return Err(
+            "Nothing was changed. Connect the board with a cable that carries data, and repeat this command".to_owned()
+        );
+    }
+    Ok(())
 }
 
 /// Prefers the drive, for which nothing has to be installed.
@@ -296,6 +307,24 @@ fn check(name: &str, password: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_only_port_is_named_and_needs_a_yes() {
+        for (answer, is_taken) in [("y\n", true), ("\n", false), ("", false)] {
+            let mut said = Vec::new();
+            let mut context = Context {
+                product: agent_base::product::Product::Lictor,
+                input: &mut answer.as_bytes(),
+                out: &mut std::io::sink(),
+                err: &mut said,
+                env: &|_| None,
+                terminal: <_>::default(),
+            };
+            context.terminal.can_ask = true;
+            assert_eq!(confirm_port(&mut context, "usb-Zigbee").is_ok(), is_taken, "{answer:?}");
+            assert!(String::from_utf8_lossy(&said).contains("usb-Zigbee"));
+        }
+    }
 
     #[test]
     fn a_pico_2_is_named_unless_there_is_a_pico_too() {
