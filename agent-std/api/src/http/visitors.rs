@@ -23,7 +23,14 @@ impl Options {
         let is_local = |address: IpAddr| address.to_canonical().is_loopback();
         // Such an address is that of a tunnel, and this machine's programs use it too.
         let is_shared = url.host == "localhost" || url.host.trim_matches(['[', ']']).parse().is_ok_and(is_local);
+        // A program on this machine that names another address than loopback also connects from there.
+        let is_outer_address = |host: &str| {
+            host.trim_matches(['[', ']'])
+                .parse()
+                .is_ok_and(|address: IpAddr| !is_local(address) && !address.is_unspecified())
+        };
         from.is_some_and(|from| !is_local(from))
+            || host_of(parts).is_some_and(|host| is_outer_address(&host))
             || FORWARDED.iter().any(|name| parts.headers.contains_key(*name))
             || !is_shared && host_of(parts).is_some_and(|host| host == url.host)
     }
