@@ -1,11 +1,28 @@
 //! Sockets that listen. On `::`, they also accept IPv4, as in Go. That is not the default on Windows.
 
-use std::{io, net::SocketAddr};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpSocket};
 
-use crate::os::NEEDS_REUSE;
+use crate::os::{self, NEEDS_REUSE};
+
+/// See [`allow_missing_addresses`].
+static ALLOWS_MISSING: AtomicBool = AtomicBool::new(false);
+
+/// Whether this machine certainly does not have the address at the moment.
+pub fn is_missing(address: IpAddr) -> bool {
+    std::net::UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+}
+
+/// From now on, this process also opens ports at addresses that the machine does not have, if the system can do that.
+pub fn allow_missing_addresses() {
+    ALLOWS_MISSING.store(true, Ordering::Relaxed);
+}
 
 /// Whether a socket with this address has both families.
 pub fn is_dual_stack(address: SocketAddr) -> bool {
@@ -17,6 +34,9 @@ pub fn is_dual_stack(address: SocketAddr) -> bool {
 /// # Errors
 /// The system's error.
 pub(crate) fn prepare(socket: &Socket, address: SocketAddr) -> io::Result<()> {
+    if ALLOWS_MISSING.load(Ordering::Relaxed) {
+        os::allow_missing_address(socket)?;
+    }
     if is_dual_stack(address) { socket.set_only_v6(false) } else { Ok(()) }
 }
 

@@ -2,13 +2,14 @@
 
 use std::{
     ops::{Add, Sub},
+    sync::Mutex,
     time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::time::unix_millis;
+use crate::{sync::lock, time::unix_millis};
 
 /// The two clocks may differ by this much between two readings, because they are not read at the same moment.
 pub const TOLERANCE: Duration = Duration::from_secs(2);
@@ -72,10 +73,26 @@ point_in_time! {
 }
 
 impl UnixTime {
+    /// 2025-01-01, before the first release. A clock that shows an earlier time is wrong.
+    pub const EARLIEST: Self = Self(1_735_689_600_000);
+
     /// Reads the clock of this machine.
     pub fn now() -> Self {
         UnixTime(unix_millis())
     }
+}
+
+/// See [`behind`].
+static BEHIND: Mutex<Option<UnixTime>> = Mutex::new(None);
+
+/// If this machine's clock is known to be behind, returns the latest time that has certainly passed. Only servers know that.
+pub fn behind() -> Option<UnixTime> {
+    *lock(&BEHIND)
+}
+
+/// Replaces the result of [`behind`].
+pub fn set_behind(passed: Option<UnixTime>) {
+    *lock(&BEHIND) = passed;
 }
 
 /// Returns the whole milliseconds of a duration.

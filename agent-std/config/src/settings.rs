@@ -157,6 +157,15 @@ impl DerefMut for Settings {
 }
 
 impl Settings {
+    /// Returns the IP addresses at which DNS, HTTP and HTTPS listen.
+    pub fn client_addresses(&self) -> Vec<IpAddr> {
+        let web = self.http.iter().chain(&self.tls.listen).filter_map(|listen| match listen {
+            Listen::Tcp(socket) => Some(socket),
+            Listen::Unix(_) => None,
+        });
+        web.chain(&self.dns).map(SocketAddr::ip).collect()
+    }
+
     /// Chooses defaults, parses texts and checks the rules. The order is that of Consul's errors.
     ///
     /// # Errors

@@ -32,6 +32,10 @@ impl Running {
         match *self {}
     }
 
+    pub fn connect_own_agent(&self, _: std::net::SocketAddr) -> Option<tokio::io::DuplexStream> {
+        match *self {}
+    }
+
     pub fn resolver(&self) -> Arc<dyn Resolver> {
         match *self {}
     }

@@ -4,6 +4,7 @@ mod bootstrap_expect;
 mod findings;
 mod forgotten;
 mod former_node_id;
+mod latest_time;
 mod raft_servers;
 mod roll_call;
 mod unreported;
@@ -38,6 +39,7 @@ use agent_store::{
     state::{Machine, Store},
 };
 use tokio::{
+    io::DuplexStream,
     net::TcpListener,
     sync::{mpsc, watch},
     task::JoinSet,
@@ -64,6 +66,9 @@ const LOG: &str = "agent.server";
 /// Maximum number of member changes that wait until the leader applies them to the catalog.
 const NEWS: usize = 1024;
 
+/// The buffer between a server and its own agent, about as large as that of a socket.
+const PIPE_BYTES: usize = 64 * 1024;
+
 /// Time between two checks whether the others have removed a leaving server from the configuration.
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -84,6 +89,8 @@ pub struct Running {
     server: Server,
     raft: Raft,
     own_id: String,
+    /// The advertised address of the RPC port.
+    address: SocketAddr,
     /// The ACL token for this server's calls to other servers.
     token: watch::Sender<Secret>,
     /// Whether a leave has begun. The member table only shows it if gossip brings this server's own message back.
@@ -137,6 +144,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         address: SocketAddr::new(config.advertise_addr, port),
         suffrage: Suffrage::Voter,
     };
+    let address = own.address;
     let (disk, may_begin) = directory(&config, &own)?;
     if !may_begin {
         // With these tags, the leader of an existing cluster would wait for the result of a bootstrap.
@@ -171,6 +179,10 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         Arc::new(move |ip| known.is_server_address(ip)),
     )?;
     let (mut tasks, servers, (news_out, news)) = (JoinSet::new(), servers_out.subscribe(), mpsc::channel(NEWS));
+    if let Some(data_dir) = &config.data_dir {
+        tasks.spawn(latest_time::follow(data_dir.clone(), security.clone()));
+    }
+    tasks.spawn(crate::own_address::announce(&config, &handle));
     let names = (config.node_name.clone(), config.datacenter.clone());
     let proofs = Proofs::new(config.node_name.clone(), config.datacenter.clone(), raft.clone(), pool.clone());
     tasks.spawn(members::follow(handle.clone(), members.clone(), names, servers_out, Some((proofs, news_out))));
@@ -292,7 +304,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(follow_pool(config.clone(), own, may_begin, raft.clone(), members, pools, server.clone(), servers));
     tasks.spawn(announce_restores(config.node_name.clone(), handle.clone(), server.clone()));
     tasks.spawn(announce_leader(raft.clone(), handle, server.clone()));
-    Ok(Running { server, raft, own_id: node_id.to_owned(), token, is_leaving, flaps, alerts, _tasks: tasks })
+    Ok(Running { server, raft, own_id: node_id.to_owned(), address, token, is_leaving, flaps, alerts, _tasks: tasks })
 }
 
 /// Returns the function that accesses the gossip keys of both pools.
@@ -340,6 +352,17 @@ impl Running {
     /// Returns the calls that this server answers, or sends to others.
     pub fn rpc(&self) -> Rpc {
         Rpc::new(self.server.clone())
+    }
+
+    /// Opens a connection for the calls of this server's own agent, if `address` is its RPC port. That connection needs
+    /// neither the address nor a valid certificate, so the agent's checks still count after a new lease or with a wrong clock.
+    pub fn connect_own_agent(&self, address: SocketAddr) -> Option<DuplexStream> {
+        if address != self.address {
+            return None;
+        }
+        let (agent_end, server_end) = tokio::io::duplex(PIPE_BYTES);
+        tokio::spawn(agent_server::listener::serve_own_agent(self.server.clone(), server_end));
+        Some(agent_end)
     }
 
     /// Returns what tokens may do, as the server itself finds it out.

@@ -76,8 +76,7 @@ impl StopParts<'_> {
                 SignalAction::Reload => self.reload().await,
                 SignalAction::Stop => {
                     log::info!("Graceful shutdown disabled. Exiting");
-                    // Consul ends with 1. For systemd, that is a failure, even if it has sent the signal itself.
-                    return Ok(u8::from(!systemd::has_started_us()));
+                    return Ok(systemd::code_after_signal());
                 }
                 SignalAction::Leave => return Ok(self.leave(signals).await),
             }

@@ -15,6 +15,9 @@ pub enum Delivery {
 }
 
 impl Delivery {
+    /// A line in the result of a test message. `notify setup` acts on it, so it never changes.
+    pub const NTFY_NEEDS_TEXT: &str = "The receiver is ntfy, which shows JSON as it is: set format = \"text\"";
+
     /// Returns what a member announces. `None`: it has no receiver.
     pub fn of(member: &MemberInfo) -> Option<Self> {
         Announced::of(member).find_map(|one| if let Announced::Notify(delivery) = one { Some(delivery) } else { None })

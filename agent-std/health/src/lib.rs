@@ -11,6 +11,7 @@
 //! requests all nodes and creates the list itself.
 
 mod awaited;
+pub mod backups;
 pub mod board_acls;
 mod counts;
 mod day;

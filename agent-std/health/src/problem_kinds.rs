@@ -4,13 +4,13 @@
 //! Members use gossip, because a refused token, a full disk or a lost quorum may prevent a write to the catalog. A tag is
 //! missing unless its problem exists. Older agents read these tags too, so their names and values never change.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 use agent_base::{member::MemberInfo, model::GoTime, name_case::same, time::span};
 use agent_embedded::core::agent::SyncProblem;
 use serde::{Deserialize, Serialize, de::value};
 
-use crate::{Delivery, DeliveryError, Denied, Finding, registration};
+use crate::{Delivery, DeliveryError, Denied, Finding, Severity, registration};
 
 /// The kinds of causes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -26,8 +26,12 @@ pub enum ProblemKind {
     Split,
     /// The disk of a server is full.
     Disk,
-    /// The clock of a server differs from those of the others.
+    /// The clock of a server differs from those of the others, or is behind a time that has passed.
     Clock,
+    /// The machine of a server does not have the server's address.
+    Address,
+    /// A backup has failed, or is overdue.
+    Backup,
     /// Nodes cannot register.
     Registration,
     /// ACLs refuse some services or checks of a node.
@@ -109,6 +113,8 @@ impl ProblemKind {
             ProblemKind::Split => "split cluster",
             ProblemKind::Disk => "disk full",
             ProblemKind::Clock => "clock",
+            ProblemKind::Address => "address",
+            ProblemKind::Backup => "backup",
             ProblemKind::Registration => "registration",
             ProblemKind::Refused => "token refused",
             ProblemKind::Config => "config file",
@@ -144,6 +150,13 @@ pub enum Announced {
     Split,
     /// The disk of a server is full.
     DiskFull,
+    /// A server listens at an address that its machine does not have.
+    AddressGone {
+        /// That address.
+        missing: IpAddr,
+        /// The machine's address in its network, if that is obvious.
+        present: Option<IpAddr>,
+    },
     /// The end of the agent's certificate is near, or has passed.
     CertificateEnds(GoTime),
     /// The IDs of the refused checks that are critical, with commas between them. The leader marks them critical in the
@@ -160,6 +173,8 @@ pub enum Announced {
     BoardPortClosed,
     /// By how many seconds a server's clock is ahead of the other servers'.
     ClockOff(i64),
+    /// A server's clock is behind this time, which is known to have passed.
+    ClockBehind(GoTime),
     /// Why a board cannot register: the name of a [`SyncProblem`], or of one that only later firmware has.
     CannotRegister(String),
     /// Why the agent of a machine cannot update the catalog: the name of a [`SyncProblem`]. Unlike
@@ -187,6 +202,10 @@ impl Announced {
             Some(match tag {
                 "split" => Self::Split,
                 "disk_full" => Self::DiskFull,
+                "no_address" => {
+                    let (missing, present) = value.split_once(' ').unwrap_or((value, ""));
+                    Self::AddressGone { missing: missing.parse().ok()?, present: present.parse().ok() }
+                }
                 "cert_ends" => Self::CertificateEnds(GoTime::parse_rfc3339(value)?),
                 "acl_critical" => Self::DeniedCritical(value.to_owned()),
                 "mqtt_denied" => Self::MqttDenied(value.to_owned()),
@@ -198,6 +217,7 @@ impl Announced {
                 "no_leader" if value == "board_port" => Self::BoardPortClosed,
                 "no_leader" => Self::NoLeader,
                 "clock_off" => Self::ClockOff(value.parse().ok()?),
+                "clock_behind" => Self::ClockBehind(GoTime::parse_rfc3339(value)?),
                 registration::TAG => Self::CannotRegister(value.to_owned()),
                 "unsynced" => Self::Unsynced(value.to_owned()),
                 "acl_denied" => Self::Denied(Denied::parse(value)),
@@ -221,6 +241,8 @@ impl Announced {
         match self {
             Self::Split => tag("split", YES),
             Self::DiskFull => tag("disk_full", YES),
+            Self::AddressGone { missing, present: None } => tag("no_address", &missing.to_string()),
+            Self::AddressGone { missing, present: Some(present) } => tag("no_address", &format!("{missing} {present}")),
             Self::CertificateEnds(end) => tag("cert_ends", &end.to_string()),
             Self::DeniedCritical(ids) => tag("acl_critical", ids),
             Self::MqttDenied(what) => tag("mqtt_denied", what),
@@ -232,6 +254,7 @@ impl Announced {
             Self::NoLeader => tag("no_leader", YES),
             Self::BoardPortClosed => tag("no_leader", "board_port"),
             Self::ClockOff(seconds) => tag("clock_off", &seconds.to_string()),
+            Self::ClockBehind(time) => tag("clock_behind", &time.to_string()),
             Self::CannotRegister(reason) => tag(registration::TAG, reason),
             Self::Unsynced(reason) => tag("unsynced", reason),
             Self::Denied(denied) => tag("acl_denied", &denied.to_string()),
@@ -268,7 +291,9 @@ impl Announced {
                 | Self::Notify(_)
                 | Self::NoLeader
                 | Self::BoardPortClosed
+                | Self::AddressGone { .. }
                 | Self::ClockOff(_)
+                | Self::ClockBehind(_)
                 | Self::NoHeartbeat(_)
                 | Self::MeshOff(_)
         )
@@ -291,8 +316,15 @@ impl Announced {
                 "the disk of data_dir is full. If that is so on most servers, all other states may be out of date",
             )
             .critical(),
+            Self::AddressGone { missing, present } => {
+                new(ProblemKind::Address, &address_text(missing, present)).critical()
+            }
             Self::CertificateEnds(end) => {
-                Finding::certificate(ProblemKind::Certificate, node, "its", end, GoTime::now())?
+                let mut finding = Finding::certificate(ProblemKind::Certificate, node, "its", end, GoTime::now())?;
+                if finding.status == Severity::Critical {
+                    finding.text += ". If that date is still to come, the clock is wrong";
+                }
+                finding
             }
             Self::DeniedCritical(_) | Self::Notify(Delivery::Works) => return None,
             Self::MqttDenied(what) => {
@@ -320,6 +352,13 @@ impl Announced {
                 );
                 new(ProblemKind::Clock, &text)
             }
+            Self::ClockBehind(time) => {
+                let text = format!(
+                    "its clock is behind: it is at least {time}. Set it, for example with NTP. If the clock is right, it was \
+                     ahead before: delete the file latest-time in data_dir, and renew certificates from that time"
+                );
+                new(ProblemKind::Clock, &text)
+            }
             Self::CannotRegister(why) => new(ProblemKind::Registration, &registration::reported_problem(Some(&why))?),
             Self::Unsynced(why) => new(ProblemKind::Registration, &unsynced_text(&why)),
             Self::Denied(denied) => {
@@ -344,6 +383,19 @@ impl Announced {
     }
 }
 
+/// Explains [`Announced::AddressGone`].
+fn address_text(missing: IpAddr, present: Option<IpAddr>) -> String {
+    match present {
+        Some(present) => format!(
+            "its address {missing} is gone, and the machine has {present}. Reserve {missing} for it in the router, or move a \
+             server of `setup` with `sudo lictor setup -bind={present}`"
+        ),
+        None => {
+            format!("its address {missing} is gone. Check the machine's network, and its reservation in the router")
+        }
+    }
+}
+
 /// Explains the reason in [`Announced::Unsynced`].
 fn unsynced_text(value: &str) -> String {
     let why = match SyncProblem::parse(value) {
@@ -364,7 +416,7 @@ mod tests {
     use super::*;
 
     /// Tags as releases write them. Never rewrite these.
-    const RELEASED: [(&str, &str); 18] = [
+    const RELEASED: [(&str, &str); 21] = [
         ("split", "1"),
         ("disk_full", "1"),
         ("cert_ends", "2027-01-15T08:00:00Z"),
@@ -383,6 +435,9 @@ mod tests {
         ("mesh_off", "ca_provider"),
         ("bad_config", "1"),
         ("bad_config", "web.hcl"),
+        ("no_address", "10.0.0.1"),
+        ("no_address", "10.0.0.1 10.0.0.7"),
+        ("clock_behind", "2027-01-15T08:00:00Z"),
     ];
 
     #[test]

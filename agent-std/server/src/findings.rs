@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use agent_base::{clock::UnixTime, model::GoTime, sync::lock};
-use agent_health::{Finding, ProblemKind, restarts, updates::WantedReleases};
+use agent_health::{Finding, ProblemKind, backups, restarts, updates::WantedReleases};
 use agent_store::state::{NodeKey, Nodes, State};
 
 use crate::server::{Server, Shared};
@@ -38,6 +38,7 @@ impl Shared {
         found.extend(restarting(&state, unix_millis));
         found.extend(lock(&self.lagging).find(&state));
         found.extend(root_certificate(&state, GoTime::from_unix(Duration::from_millis(unix_millis))));
+        found.extend(failed_backups(&state, UnixTime(unix_millis)));
         found.extend(self.late_boards(&state));
         found.extend(self.unchecked_hosts());
         found
@@ -69,6 +70,14 @@ fn root_certificate(state: &State, now: GoTime) -> Option<Finding> {
     let mut finding = Finding::certificate(ProblemKind::Root, "", "the root", end, now)?;
     finding.text += ". `lictor connect ca set-config` replaces it";
     Some(finding)
+}
+
+fn failed_backups(state: &State, now: UnixTime) -> Vec<Finding> {
+    let (_, reports) = state.kv_tree(backups::KEYS);
+    let found = reports
+        .iter()
+        .filter_map(|report| backups::finding(report.key.strip_prefix(backups::KEYS)?, &report.value.as_ref()?.0, now));
+    found.collect()
 }
 
 /// Returns a finding for each board that keeps restarting. `now` is in Unix milliseconds.

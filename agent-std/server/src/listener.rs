@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -26,7 +26,7 @@ use agent_rpc::{
     yamux::{Session, Side, Unread},
 };
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, DuplexStream},
     net::{TcpListener, TcpStream},
     time::timeout,
 };
@@ -80,6 +80,13 @@ pub async fn serve(listener: TcpListener, server: Server, limits: RpcLimits, sec
             Some(_) = connections.join_next() => {}
         }
     }
+}
+
+/// Serves the calls of this server's own agent, which come through a pipe in the process.
+pub async fn serve_own_agent(server: Server, pipe: DuplexStream) {
+    let caller = RemoteCaller { address: Ipv4Addr::LOCALHOST.into(), limiter: None, unread: Unread::default() };
+    // The agent notices the end of the pipe, and calls again.
+    let _ = calls(&server, &caller, pipe, Methods::All).await;
 }
 
 /// A remote caller, with the rate limit for its calls.

@@ -4,6 +4,7 @@
 //! with a text that says so. Linux describes itself and its processes in files (`linux`). The others need libraries for
 //! that (`other`), with the same names again.
 
+mod addresses;
 mod advice;
 #[cfg(target_os = "linux")]
 mod linux;
@@ -18,6 +19,7 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+pub use addresses::{main_address, network_addresses};
 pub use advice::{how_to_get_qemu, port_advice, serial_port_advice};
 #[cfg(target_os = "linux")]
 pub use linux::*;
@@ -25,7 +27,8 @@ pub use linux::*;
 pub use other::*;
 pub use resolver::{NEEDS_BUILTIN_RESOLVER, RESOLV_CONF, hosts_file};
 pub use types::{
-    BROADCAST, InterfaceAddress, LOOPBACK, MULTICAST, MemoryUse, POINT_TO_POINT, ProcessUse, SocketFiles, UP,
+    BROADCAST, InterfaceAddress, LOOPBACK, MULTICAST, MemoryUse, NO_CARRIER, POINT_TO_POINT, ProcessUse, SocketFiles,
+    UP,
 };
 #[cfg(unix)]
 pub use unix::*;

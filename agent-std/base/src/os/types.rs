@@ -12,6 +12,8 @@ pub const LOOPBACK: u8 = 1 << 2;
 pub const POINT_TO_POINT: u8 = 1 << 3;
 /// It reaches groups of hosts.
 pub const MULTICAST: u8 = 1 << 4;
+/// It has no link, for example because its cable is unplugged.
+pub const NO_CARRIER: u8 = 1 << 5;
 
 /// One address of a network interface. An interface with several addresses has one such value for each of them.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::{
 
 use agent_base::{clock::UnixTime, dial, text::one_line};
 use agent_config::{AlertFormat, Receiver, Settings, Webhook, secret::Secret};
-use agent_health::DeliveryError;
+use agent_health::{Delivery, DeliveryError};
 use agent_monitor::alerts::{
     Alert, Body, Delivered, Failure, Message, Style, Topic,
     alertmanager::{self, Clocks},
@@ -30,6 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// An error quotes an answer or an output of at most this many bytes.
 const QUOTED: usize = 300;
+/// Maximum size of ntfy's answer in bytes. It repeats the message, which has at most 4 KiB.
+const MAX_ECHO: usize = 16 * 1024;
 /// Maximum size of Alertmanager's list of alerts in bytes: about 30,000 alerts.
 const MAX_LIST: usize = 32 * 1024 * 1024;
 
@@ -204,6 +206,23 @@ fn quote<'a>(text: &str, secrets: impl Iterator<Item = &'a str>) -> String {
     if shown.is_empty() { shown } else { format!(": {shown}") }
 }
 
+/// Like [`send`]. Also returns advice if the answer shows that the receiver needs another format.
+async fn send_test(
+    receiver: &Receiver,
+    style: &Style,
+    message: &Message,
+    security: &Security,
+) -> Result<Option<&'static str>, Failure> {
+    let (Receiver::Url(webhook), AlertFormat::Json) = (receiver, style.format) else {
+        return send(receiver, style, message, security).await.map(|_| None);
+    };
+    let (body, deadline) = (style.body(message, Clocks::same(UnixTime::now())), Instant::now() + TIMEOUT);
+    let answer = read(request(webhook, Some(body), security, deadline).await?, MAX_ECHO, deadline).await;
+    let answer: serde_json::Value = answer.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    let is_ntfy = answer["event"] == "message" && answer["topic"].is_string();
+    Ok(is_ntfy.then_some(Delivery::NTFY_NEEDS_TEXT))
+}
+
 /// Sends a test message, and calls `heartbeat_url`. Returns a line for each.
 ///
 /// # Errors
@@ -220,10 +239,12 @@ pub(crate) async fn test(settings: &Settings, security: &Security) -> Result<Vec
         let alert = Alert { node: node.clone(), name, output, since, changed: since, ..Alert::default() };
         let message = Message::new(Topic::Test, vec![alert], 0);
         let style = Style::new(notify.format, settings);
-        results.push(match send(receiver, &style, &message, security).await {
+        let sent = send_test(receiver, &style, &message, security).await;
+        results.push(match &sent {
             Ok(_) => Ok(format!("{node} has delivered a test message, with the ID {}", message.id())),
             Err(failure) => Err(format!("{node} cannot deliver a message: {}", failure.text)),
         });
+        results.extend(sent.ok().flatten().map(|advice| Ok(advice.to_owned())));
     } else {
         results.push(Err(format!("{node} sends no alerts: lictor.notify has no url or args")));
     }

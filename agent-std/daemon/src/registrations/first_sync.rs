@@ -1,20 +1,30 @@
 //! Delays calls to servers until this agent has registered its services and checks. The first call compares them with
 //! the catalog, and removes from the catalog what is not registered here yet.
 
-use std::{io, pin::Pin};
+use std::{io, pin::Pin, sync::Weak};
 
 use agent_base::dial;
 use agent_rpc::tls::Security;
 use tokio::sync::watch;
 
-use crate::driver::{BoxWire, Destination, Dial, PlainDial, Why};
+use crate::{
+    driver::{BoxWire, Destination, Dial, PlainDial, Why},
+    server::Running,
+};
 
 /// First byte of a connection for calls without multiplexing.
 const RPC_PLAIN: u8 = 0;
 
-/// Opens connections. Those to servers have to wait until `registered` is `true`.
+/// Says that the agent has registered everything.
+#[derive(Default)]
+pub(crate) struct Registered {
+    /// The server in this process, if there is one.
+    pub server: Weak<Running>,
+}
+
+/// Opens connections. Those to servers have to wait until `registered` has a value.
 pub(crate) struct AfterRegistering {
-    pub registered: watch::Receiver<bool>,
+    pub registered: watch::Receiver<Option<Registered>>,
     pub security: Security,
 }
 
@@ -24,8 +34,12 @@ impl Dial for AfterRegistering {
         Box::pin(async move {
             if why == Why::Rpc {
                 // This fails only if the sender is gone, because the agent has ended.
-                let _ = registered.wait_for(|&registered| registered).await;
+                let _ = registered.wait_for(Option::is_some).await;
                 if let Destination::Address(address) = to {
+                    let server = registered.borrow().as_ref().and_then(|registered| registered.server.upgrade());
+                    if let Some(pipe) = server.and_then(|server| server.connect_own_agent(address)) {
+                        return Ok(Box::new(pipe) as BoxWire);
+                    }
                     let stream = dial::tcp_to(address, None).await?;
                     return Ok(Box::new(security.open(None, stream, RPC_PLAIN).await?) as BoxWire);
                 }
@@ -45,7 +59,7 @@ mod tests {
     async fn calls_to_servers_wait_and_gossip_does_not() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let to = Destination::Address(listener.local_addr().unwrap());
-        let (say, registered) = watch::channel(false);
+        let (say, registered) = watch::channel(None);
         let dial = AfterRegistering { registered, security: Security::default() };
         let mut call = dial.dial(to.clone(), Why::Rpc);
         tokio::select! {
@@ -53,7 +67,7 @@ mod tests {
             _ = &mut call => panic!("a server was called before anything was registered"),
             gossip = dial.dial(to, Why::Gossip) => assert!(gossip.is_ok()),
         }
-        say.send_replace(true);
+        say.send_replace(Some(Registered::default()));
         assert!(call.await.is_ok());
     }
 }

@@ -225,6 +225,12 @@ impl Current {
         Some(GoTime::from_unix(Duration::from_secs(first / 60 * 60)))
     }
 
+    /// Returns from when the agent's certificate for RPC is valid.
+    pub fn certificate_start(&self) -> Option<agent_base::clock::UnixTime> {
+        let seconds = roots::start_of(self.given.rpc.own.as_ref()?.cert.first()?)?;
+        Some(agent_base::clock::UnixTime::ZERO + Duration::from_secs(seconds))
+    }
+
     fn new(given: Arc<LoadedSettings>, cluster: Cluster) -> Result<Self, String> {
         let LoadedSettings { tls, rpc, https, .. } = &*given;
         let rules = &tls.internal_rpc;

@@ -302,6 +302,11 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(name.to_owned())
 }
 
+/// Returns from when a certificate is valid, in Unix seconds.
+pub(super) fn start_of(certificate: &CertificateDer<'_>) -> Option<u64> {
+    read(certificate).map(|read| seconds(read.validity.not_before.timestamp()))
+}
+
 /// Returns the first IP address for which a certificate is valid.
 pub fn first_address(certificate: &CertificateDer<'_>) -> Option<IpAddr> {
     let read = read(certificate)?;

@@ -1,7 +1,8 @@
 //! Verifies the certificates of peers.
 
-use std::{net::Ipv4Addr, sync::Arc};
+use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
+use agent_base::clock;
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
     client::{
@@ -69,10 +70,12 @@ impl ServerCertVerifier for Servers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let algorithms = self.algorithms.all;
-        let presented = Presented { certificate, others, role: Role::Server, now };
-        self.roots.verify(&presented, algorithms, |anchors| {
-            let parsed = ParsedCertificate::try_from(certificate)?;
-            verify_server_cert_signed_by_trust_anchor(&parsed, anchors, others, now, algorithms)
+        despite_late_clock(now, |now| {
+            let presented = Presented { certificate, others, role: Role::Server, now };
+            self.roots.verify(&presented, algorithms, |anchors| {
+                let parsed = ParsedCertificate::try_from(certificate)?;
+                verify_server_cert_signed_by_trust_anchor(&parsed, anchors, others, now, algorithms)
+            })
         })?;
         if self.has_names {
             roots::verify_name(certificate, name)?;
@@ -101,6 +104,15 @@ impl ServerCertVerifier for Servers {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }
+}
+
+/// Calls `verify` with the time `now`. If that fails while the clock is known to be behind, the latest time that has passed
+/// counts instead. After a boot in 1970, no alert could be delivered over HTTPS otherwise.
+fn despite_late_clock(now: UnixTime, verify: impl Fn(UnixTime) -> Result<(), Error>) -> Result<(), Error> {
+    verify(now).or_else(|error| {
+        let Some(passed) = clock::behind() else { return Err(error) };
+        verify(UnixTime::since_unix_epoch(Duration::from_millis(passed.0))).map_err(|_| error)
+    })
 }
 
 /// Verifies a certificate and those after it, as a peer would.
@@ -156,15 +168,18 @@ impl ClientCertVerifier for Clients {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let presented = Presented { certificate, others, role: Role::Client, now };
         let algorithms = self.provider.signature_verification_algorithms.all;
-        self.roots.verify(&presented, algorithms, |anchors| {
-            if Arc::ptr_eq(anchors, self.roots.anchors()) {
-                return self.usual.verify_client_cert(certificate, others, now).map(drop);
-            }
-            let verifier = WebPkiClientVerifier::builder_with_provider(anchors.clone(), self.provider.clone()).build();
-            let verifier = verifier.map_err(|error| Error::General(error.to_string()))?;
-            verifier.verify_client_cert(certificate, others, now).map(drop)
+        despite_late_clock(now, |now| {
+            let presented = Presented { certificate, others, role: Role::Client, now };
+            self.roots.verify(&presented, algorithms, |anchors| {
+                if Arc::ptr_eq(anchors, self.roots.anchors()) {
+                    return self.usual.verify_client_cert(certificate, others, now).map(drop);
+                }
+                let verifier =
+                    WebPkiClientVerifier::builder_with_provider(anchors.clone(), self.provider.clone()).build();
+                let verifier = verifier.map_err(|error| Error::General(error.to_string()))?;
+                verifier.verify_client_cert(certificate, others, now).map(drop)
+            })
         })?;
         Ok(ClientCertVerified::assertion())
     }

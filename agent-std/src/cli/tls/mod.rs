@@ -8,7 +8,7 @@ mod files;
 
 use std::time::Duration;
 
-use agent_base::time::unix_now;
+use agent_base::{clock::UnixTime, model::GoTime, time::unix_now};
 use agent_store::authority::key;
 use clap::ArgMatches;
 use rcgen::{CertificateParams, KeyIdMethod, KeyPair, PublicKeyData as _, SerialNumber};
@@ -37,9 +37,22 @@ fn days(matches: &ArgMatches, default: u64) -> Result<u64, String> {
     days.ok_or_else(|| format!("-days {given}: 1 to {MOST_DAYS} are possible"))
 }
 
+/// Refuses a clock that was never set. A certificate from 1970 would have expired as soon as it is.
+pub(super) fn check_clock() -> Result<(), String> {
+    if UnixTime::now() >= UnixTime::EARLIEST {
+        return Ok(());
+    }
+    Err(format!(
+        "This machine's clock shows {}, so new certificates would be invalid. Set the clock, or wait until NTP has done \
+         that, and repeat this command",
+        GoTime::from_unix(Duration::from_secs(unix_now().as_secs()))
+    ))
+}
+
 /// Returns the fields that all certificates have: a random serial number, the period of validity from now on, and the
 /// identifier of the key.
 fn parameters(key: &KeyPair, days: u64) -> Result<CertificateParams, String> {
+    check_clock()?;
     let since_1970 = unix_now();
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(since_1970.as_secs());
     let mut serial = [0; 16];

@@ -32,6 +32,15 @@ pub fn file_in_memory(bytes: &[u8]) -> io::Result<(PathBuf, File)> {
     Ok((format!("/dev/fd/{}", file.as_raw_fd()).into(), file))
 }
 
+/// Lets a socket be bound to an address that this machine does not have. It works as soon as the address is there.
+///
+/// # Errors
+/// The system's error.
+pub fn allow_missing_address(socket: &socket2::Socket) -> io::Result<()> {
+    // This option also applies to IPv6.
+    socket.set_freebind_v4(true)
+}
+
 /// Limits how long the peer's system may take to confirm what is sent.
 ///
 /// # Errors

@@ -20,6 +20,14 @@ pub fn file_in_memory(_bytes: &[u8]) -> io::Result<(PathBuf, File)> {
     Err(io::Error::other("name a file instead"))
 }
 
+/// Has no effect: only Linux can bind a socket to an address that the machine does not have.
+///
+/// # Errors
+/// None.
+pub fn allow_missing_address(_socket: &socket2::Socket) -> io::Result<()> {
+    Ok(())
+}
+
 /// Has no effect: only Linux has this limit. The end of a silence may be noticed later.
 ///
 /// # Errors

@@ -8,7 +8,7 @@ use nix::{
     sys::socket::SockaddrStorage,
 };
 
-use crate::os::{BROADCAST, InterfaceAddress, LOOPBACK, MULTICAST, POINT_TO_POINT, UP};
+use crate::os::{BROADCAST, InterfaceAddress, LOOPBACK, MULTICAST, NO_CARRIER, POINT_TO_POINT, UP};
 
 const FLAGS: [(InterfaceFlags, u8); 5] = [
     (InterfaceFlags::IFF_UP, UP),
@@ -34,10 +34,14 @@ pub fn interface_addresses() -> io::Result<Vec<InterfaceAddress>> {
             IpAddr::V4(mask) => mask.to_bits().count_ones(),
             IpAddr::V6(mask) => mask.to_bits().count_ones(),
         };
+        let mut flags = FLAGS.iter().filter(|(flag, _)| found.flags.contains(*flag)).map(|(_, bit)| bit).sum();
+        if !found.flags.contains(InterfaceFlags::IFF_RUNNING) {
+            flags |= NO_CARRIER;
+        }
         addresses.push(InterfaceAddress {
             name: name.to_owned(),
             index: if_nametoindex(name).unwrap_or(u32::MAX),
-            flags: FLAGS.iter().filter(|(flag, _)| found.flags.contains(*flag)).map(|(_, bit)| bit).sum(),
+            flags,
             ip,
             prefix: prefix as u8,
         });

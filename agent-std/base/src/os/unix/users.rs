@@ -3,7 +3,7 @@
 use std::{
     fs, io,
     os::unix::{
-        fs::{DirBuilderExt as _, MetadataExt as _, lchown},
+        fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, lchown},
         process::CommandExt as _,
     },
     path::{Path, PathBuf},
@@ -38,6 +38,14 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
     create_private_dir(parent)?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     other_owner(parent).map_or(Ok(()), |(user, group)| lchown(path, Some(user), Some(group)))
+}
+
+/// Sets the permission bits of a file.
+///
+/// # Errors
+/// The system's error.
+pub fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+    fs::set_permissions(path, fs::Permissions::from_mode(mode))
 }
 
 /// Gives everything in a user's directory to that user, after root has written there. It follows no link.

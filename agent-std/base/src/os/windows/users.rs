@@ -55,3 +55,11 @@ pub fn is_listening(_socket: &Path) -> bool {
 fn unsupported() -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, "programs in the background need Linux or macOS")
 }
+
+/// Has no effect: Windows has no permission bits.
+///
+/// # Errors
+/// None.
+pub fn set_mode(_path: &Path, _mode: u32) -> io::Result<()> {
+    Ok(())
+}

@@ -1,0 +1,62 @@
+//! The result of a machine's last backup. `snapshot backup` writes it to a key, and the servers report a failure or silence.
+
+use std::time::Duration;
+
+use agent_base::{clock::UnixTime, model::GoTime, text::one_line};
+use serde::{Deserialize, Serialize};
+
+use crate::{Finding, ProblemKind};
+
+/// The prefix of the keys. The name of the node follows.
+pub const KEYS: &str = "lictor/backups/";
+/// Backups are due every six hours, and a reboot restarts that time.
+const OVERDUE: Duration = Duration::from_secs(13 * 3600);
+/// A problem shows at most this many characters of an error.
+const LONGEST_ERROR: usize = 500;
+
+/// The value of a key, as JSON. It is a stored format.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Report {
+    /// When the backup has ended.
+    pub time: UnixTime,
+    /// Why it has failed, or what it lacks.
+    pub error: Option<String>,
+}
+
+/// Returns the problem that the `value` of a node's key means, if any.
+pub fn finding(node: &str, value: &[u8], now: UnixTime) -> Option<Finding> {
+    let text = match serde_json::from_slice(value) {
+        Ok(Report { error: Some(error), .. }) => {
+            format!("the last backup has failed: {}", one_line(&String::from_iter(error.chars().take(LONGEST_ERROR))))
+        }
+        Ok(Report { time, .. }) if now.since(time) > OVERDUE => format!(
+            "there was no backup since {}. Repeat `lictor setup` there, or check lictor-backup.timer. If that machine \
+             should take no more backups, delete the key {KEYS}{node}",
+            GoTime::from_unix(Duration::from_secs(time.0 / 1000))
+        ),
+        Ok(_) => return None,
+        Err(_) => format!("the result of the last backup is unknown, because the key {KEYS}{node} cannot be read"),
+    };
+    Some(Finding::new(ProblemKind::Backup, node, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first format. Never change these texts.
+    const SAVED: &str = r#"{"time":1800000000000,"error":null}"#;
+    const FAILED: &str = r#"{"time":1800000000000,"error":"no space"}"#;
+
+    #[test]
+    fn a_failure_and_silence_are_problems() {
+        let after = |value: &str, hours: u64| {
+            let now = UnixTime(1_800_000_000_000) + Duration::from_secs(hours * 3600);
+            finding("pi", value.as_bytes(), now).map(|finding| finding.text)
+        };
+        assert_eq!(after(SAVED, 12), None);
+        assert!(after(SAVED, 14).unwrap().starts_with("there was no backup since 2027-01-15T08:00:00Z."));
+        assert_eq!(after(FAILED, 0).unwrap(), "the last backup has failed: no space");
+        assert!(after("", 0).unwrap().contains("unknown"));
+    }
+}
