@@ -308,9 +308,14 @@ impl Client {
     /// # Errors
     /// There is no answer, or its status is not 200.
     pub fn ask_as(&self, secret: &str, method: Method, path: &str) -> Result<Bytes, ClientError> {
+        self.with_token(secret).exchange(method, path, &[], Bytes::new()).and_then(body_of)
+    }
+
+    /// Returns a client for the same agent with another token.
+    pub fn with_token(&self, secret: &str) -> Self {
         let mut other = self.clone();
         other.remote.token = Some(secret.to_owned());
-        other.exchange(method, path, &[], Bytes::new()).and_then(body_of)
+        other
     }
 
     /// Returns the token with this secret. The request uses that token's own rights.

@@ -113,6 +113,10 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
         ));
     }
     match failed.kind {
+        ErrorKind::NotListening if failed.status == 0 && context.product == Product::Lictor => Some(format!(
+            "is an agent running there? `sudo {command} setup` makes this machine a server, and `{command} agent -dev` \
+             starts one to try things. -http-addr or CONSUL_HTTP_ADDR sets the address of another one"
+        )),
         ErrorKind::NotListening if failed.status == 0 => Some(format!(
             "is an agent running there? `{command} agent -dev` starts one to try things. -http-addr or \
                  CONSUL_HTTP_ADDR sets the address of another one"

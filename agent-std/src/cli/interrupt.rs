@@ -55,7 +55,10 @@ impl Interrupt {
     ///
     /// # Errors
     /// That of `work`, or Ctrl-C has come.
-    pub fn wait_for(&self, work: impl FnOnce() -> Result<(), String> + Send + 'static) -> Result<(), String> {
+    pub fn wait_for<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
         self.check()?;
         let worker = thread::spawn(work);
         while !worker.is_finished() {

@@ -11,8 +11,10 @@ use super::{
     CommandKind, Spec,
     client::Client,
     context::{Context, Failure, Outcome},
+    device::cluster_settings::gossip_keys,
     flags,
     member::Member,
+    setup::{secrets, server::Server},
 };
 
 const PATH: &str = "/v1/operator/keyring";
@@ -97,8 +99,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         if action == "install" {
             warn_of_removed_boards(context, &client);
         }
-        client.ask(method, PATH, &query, body).map_err(failed)?;
-        return Ok(());
+        let changed = client.ask(method, PATH, &query, body);
+        // The request also fails if only a board has not answered.
+        if let Some(server) = Server::in_use(context, matches)?.filter(|_| action == "use") {
+            note_primary_key(context, &client, &server);
+        }
+        return changed.map(drop).map_err(failed);
     }
     if is_json {
         return flags::print_json(context, &client.get::<serde_json::Value>(PATH, &query).map_err(failed)?);
@@ -114,6 +120,18 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.say(&shown(&pool, primary));
     }
     Ok(())
+}
+
+/// Writes the cluster's key to the directory of `setup`, so that a server without its data does not return to the old one.
+fn note_primary_key(context: &mut Context<'_>, client: &Client, server: &Server) {
+    let noted =
+        gossip_keys(client).and_then(|keys| secrets::set_gossip_key(server, keys.lines().next().unwrap_or_default()));
+    if let Err(why) = noted {
+        let command = server.command(context);
+        context.complain(&format!(
+            "Warning: the cluster directory lacks the new key until you run `{command} setup`. {why}"
+        ));
+    }
 }
 
 /// Warns about live boards whose tokens are gone, as after `device remove`. Every member receives the new key.

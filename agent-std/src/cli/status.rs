@@ -5,7 +5,7 @@ mod text;
 
 use std::{path::Path, time::Duration};
 
-use agent_base::{feature::Feature, peer::Peer};
+use agent_base::{bind, feature::Feature, peer::Peer};
 use agent_health::{ExpectedServers, Leader, Overview, versions::Versions};
 use clap::ArgMatches;
 use serde::Deserialize;
@@ -21,6 +21,7 @@ use super::{
     flags,
     health::versions_of,
     missing_servers,
+    setup::{address, server::Server},
 };
 
 pub(super) const SPEC: Spec = Spec {
@@ -84,6 +85,9 @@ struct Answers {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let outcome = show(context, matches);
+    if let Some(server) = Server::of_user(context).filter(|_| !Server::is_bypassed(context, matches)) {
+        warn_of_own_server(context, &server);
+    }
     match outcome {
         Err(Failure::Text(why) | Failure::Usage(why)) if flags::is_on(matches, "check") => {
             let (code, line) = check::unknown(&why);
@@ -91,6 +95,18 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             Err(Failure::Code(code))
         }
         outcome => outcome,
+    }
+}
+
+/// Says what the server of `setup` cannot say itself.
+fn warn_of_own_server(context: &mut Context<'_>, server: &Server) {
+    if !server.answers() {
+        if bind::is_missing(server.record.address) {
+            context.complain(&format!("{}\n", address::how_to_follow(context, server, "setup")));
+        }
+    } else if !server.record.saves_files {
+        let command = server.command(context);
+        context.complain(&format!("Warning: this server's backups are incomplete. Run `{command} setup` once"));
     }
 }
 

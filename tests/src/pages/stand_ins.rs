@@ -1,15 +1,17 @@
 //! What the machines of a page lack: systemd, `sudo`, and the internet. Each constant is a command that installs a stand-in.
+//!
+//! They are only for quick tests. What depends on the real systemd belongs into the long test `first_year`.
 
 /// A `systemctl` that runs the commands of the installed units, with their user and their directories.
 pub const SYSTEMD: &str = r#"mkdir -p /run/systemd/system
 cat > /usr/local/bin/systemctl <<'END'
 #!/bin/sh
 set -e
-value() { cat /etc/systemd/system/"$1" /lib/systemd/system/"$1" 2>/dev/null | sed -n "s,^$2=[+-]*,,p" | sed 's,^[a-z/]*/bin/,,'; }
+value() { sed -n "s,^$2=[+-]*,,p" /etc/systemd/system/"$1" | sed 's,^[a-z/]*/bin/,,'; }
 runs() { [ -e /run/lictor.pid ] && grep -qs '^State:.[^Z]' "/proc/$(cat /run/lictor.pid)/status"; }
 stop() { if runs; then kill "$(cat /run/lictor.pid)"; while runs; do sleep 0.1; done; fi; rm -rf /run/lictor; }
 start() {
-  install -d -m 700 -o lictor /var/lib/lictor
+  install -d -m 700 /var/lib/lictor && chown -R lictor /var/lib/lictor
   install -d -o lictor /run/lictor
   eval "$(value lictor.service ExecStartPre; value lictor.service Environment)"
   eval "set -- $(value lictor.service ExecStart)"
@@ -20,10 +22,10 @@ start() {
 [ "$(id -u)" = 0 ] || { echo 'Access denied' >&2; exit 1; }
 echo "$*" >> /var/log/systemctl.log
 case "$(echo "$*" | sed 's/--quiet //')" in
-  'daemon-reload' | 'try-restart lictor.service' | 'enable lictor' | 'enable --now lictor-backup.timer') ;;
+  'daemon-reload' | 'enable lictor' | 'enable --now lictor-backup.timer') ;;
   'enable --now lictor') runs || start ;;
   'restart lictor') stop; start ;;
-  'disable --now lictor-backup.timer lictor') stop ;;
+  'disable --now lictor-backup.timer lictor' | 'stop lictor') stop ;;
   'reload lictor') MAINPID=$(cat /run/lictor.pid); eval "$(value lictor.service ExecReload)" ;;
   'start lictor-backup')
     install -d -m 700 "/var/lib/$(value lictor-backup.service StateDirectory)"

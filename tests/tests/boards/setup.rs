@@ -53,6 +53,34 @@ if wait $job; then echo 'it has succeeded'; exit 1; fi
 kill $receiver
 says 'Interrupted.'
 says 'Nothing was changed.'"#;
+/// Replaces the management token and the gossip key.
+const CHANGE_SECRETS: &str = r#"set -e
+cat $OWN/cluster/management-token > old-token
+id=$(lictor acl token read -self | sed -n 's/^AccessorID: *//p')
+lictor acl token create -policy-name=global-management | sed -n 's/^SecretID: *//p' > new-token
+cat new-token > $OWN/cluster/management-token
+lictor acl token delete -id=$id
+old=$(cat $OWN/cluster/gossip-key)
+lictor keygen > new-key
+lictor keyring -install=$(cat new-key)
+lictor keyring -use=$(cat new-key)
+lictor keyring -remove=$old"#;
+/// Succeeds if the cluster has its data, and only the secrets from [`CHANGE_SECRETS`].
+const HAS_NEW_SECRETS: &str = r#"set -ex
+test "$(lictor kv get colour)" = blue
+cmp new-token $OWN/cluster/management-token
+fails 403 lictor kv get -token-file=old-token colour
+lictor keyring -list | awk '/= \[/ { print $1 }' | uniq | cmp - new-key"#;
+/// Answers as ntfy does, and writes the last message to the file `message`.
+const OWN_NTFY: &str = r#"python3 -c '
+import http.server, pathlib
+class Receiver(http.server.BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        pathlib.Path("message").write_bytes(self.rfile.read(int(self.headers["Content-Length"])))
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(b"{\"event\": \"message\", \"topic\": \"home\"}")
+http.server.HTTPServer(("127.0.0.1", 9001), Receiver).serve_forever()'"#;
 /// The directory of the user's files.
 const OWN: &str = "export OWN=/opt/home/.local/share/lictor";
 /// Succeeds if neither the cluster nor the user's directory knows the board `lost`.
@@ -83,13 +111,11 @@ fn a_server_without_root_can_be_repeated_and_keeps_its_token_to_itself() {
         run("lictor setup | grep 'is running on 10.0.0.1'"),
         run("lictor kv put colour blue && lictor snapshot inspect $OWN/backups/*.snap"),
         run("cp $OWN/server.pid first && lictor setup | grep 'was already running' && cmp first $OWN/server.pid"),
-        run("fails 'has the address 10.0.0.1' lictor setup -bind=172.17.0.1"),
+        run("fails 'not an address of this machine' lictor setup -bind=10.9.9.9"),
         run("fails 403 as other lictor kv get colour"),
         run("test -n \"$(XDG_DATA_HOME=/elsewhere lictor kv get colour)\""),
         run("fails 'names an agent' lictor acl enable -http-addr=127.0.0.1:9"),
         run("CONSUL_HTTP_ADDR=127.0.0.1:9 fails 'names an agent' lictor device setup -board=emulated oven"),
-        // The server takes the next backup itself, after its start or within a minute.
-        run("touch -d '25 hours ago' $OWN/backups/*.snap"),
         run("lictor setup -stop"),
         // Whoever opens the port in the meantime gets no token.
         StartsInstead(
@@ -112,7 +138,6 @@ open(\"request\", \"wb\").write(server.accept()[0].recv(9999))'",
         ),
         run("cd $OWN/backups && lictor cluster create -server=10.0.0.7 && test -e cluster/server-1 && rm -r cluster"),
         run("! grep -r 10.0.0.7 $OWN/cluster"),
-        ShowsInstead("server-1", "ls $OWN/backups", "lictor-000002"),
     ]);
 }
 
@@ -140,42 +165,85 @@ fn another_agent_is_never_overwritten() {
         run("fails 'Nothing was changed' sudo lictor notify setup http://127.0.0.1:9/"),
         run("fails 'invalid duration' sudo lictor notify setup -after=soon http://127.0.0.1:9/"),
         run("! test -e /etc/lictor/alerts.hcl && ! test -e $OWN/cluster/server-1/alerts.hcl"),
-        run("mv $OWN $OWN.away && fails 'already has the files of an agent' sudo lictor setup"),
+        run(
+            "lictor kv put colour blue && mv $OWN $OWN.away && fails 'as the user who has set it up' sudo lictor setup",
+        ),
+        run("sudo lictor setup -restore=/var/lib/lictor-backup | grep 'has its data' && lictor kv get colour"),
     ]);
 }
 
 #[test]
-fn an_interrupted_notify_setup_does_not_wait_for_its_receiver_and_changes_nothing() {
+fn notify_setup_changes_nothing_if_it_is_interrupted_and_recognises_ntfy() {
     on_a_machine(&[
         run("lictor setup"),
         run(HANG_UP_DURING_TEST_MESSAGE),
         run("! find $OWN -name alerts.hcl | grep ."),
+        StartsInstead(ONE, OWN_NTFY),
+        ShowsInstead("server-1", "lictor notify setup http://127.0.0.1:9001/home", "Alerts are on"),
+        run("grep '^TEST' message && grep 'format = .text.' $OWN/config/alerts.hcl"),
     ]);
 }
 
 #[test]
-fn a_new_machine_is_restored_and_no_other_user_can_take_it_meanwhile() {
+fn a_snapshot_and_a_copy_of_the_cluster_directory_restore_a_machine_that_no_other_user_can_take() {
     on_a_machine(&[
         run(
-            "sudo lictor setup && lictor kv put colour blue && sudo systemctl start lictor-backup && sudo lictor setup -stop",
+            "sudo lictor setup && lictor kv put colour blue && sudo lictor snapshot save s.snap && sudo lictor setup -stop",
         ),
         run("mv $OWN/cluster . && rm -r $OWN/* /etc/lictor/* /var/lib/lictor && mv cluster $OWN"),
-        run("fails 'snapshot restore /var/lib/lictor-backup/lictor-000002' sudo lictor setup"),
+        run("fails 'setup -restore=/var/lib/lictor-backup' sudo lictor setup"),
         run("fails 'no longer allowed' as other lictor acl bootstrap"),
-        run("sudo lictor snapshot restore /var/lib/lictor-backup/lictor-000002* && sudo lictor setup"),
-        run("test $(lictor kv get colour) = blue"),
-        // systemd starts the server without its data, before anybody runs the command.
+        run("sudo lictor snapshot restore s.snap && sudo lictor setup && test $(lictor kv get colour) = blue"),
+        // Both secrets change after the last backup. systemd then starts the server without its data.
+        run(CHANGE_SECRETS),
         run("sudo lictor setup -stop && rm -r /var/lib/lictor && sudo systemctl enable --now lictor"),
         run("fails 'probably lost its data' sudo lictor setup && fails 'probably lost its data' sudo lictor setup"),
-        run("sudo lictor snapshot restore /var/lib/lictor-backup/lictor-000002* && sudo lictor setup"),
-        // A revoked management token does not return.
-        run("cp $OWN/cluster/management-token old && chmod 644 old"),
-        run("lictor acl token create -policy-name=global-management | sed -n 's/^SecretID: *//p' > new"),
+        run("sudo lictor setup -restore=/var/lib/lictor-backup"),
+        run(HAS_NEW_SECRETS),
+    ]);
+}
+
+#[test]
+fn one_backup_restores_everything_and_a_failed_one_is_a_problem() {
+    on_a_machine(&[
+        run("lictor setup && lictor kv put colour blue && cp -a $OWN/cluster outdated"),
+        // The server no longer has the setting that would create the first token again.
+        run("lictor reload && grep 'all changes are in use' $OWN/server.log"),
+        run(CHANGE_SECRETS),
+        run("lictor services register -name=web -port=80"),
+        run("echo 'lictor { ui_url = \"https://lictor.lan\" }' > $OWN/config/ui.hcl"),
+        run("chmod 500 $OWN/backups && fails 'its backup has failed' lictor setup"),
+        ShowsInstead("server-1", "lictor status", "the last backup has failed"),
+        run("chmod 700 $OWN/backups && lictor setup && ! lictor status | grep backup"),
+        run("lictor setup -stop && mv $OWN/backups copy && rm -r $OWN/* && mv outdated $OWN/cluster"),
+        run("echo damaged > copy/lictor-000009-20270101T000000Z.snap"),
         run(
-            "id=$(lictor acl token read -self | sed -n 's/^AccessorID: *//p') && cat new > $OWN/cluster/management-token && \
-             lictor acl token delete -id=$id",
+            "lictor setup -restore=copy >said 2>&1 && grep 'a backup is skipped' said && ls $OWN/backups/lictor-000003-*",
         ),
-        run("sudo lictor setup -stop && sudo lictor setup && fails 403 lictor kv get -token-file=old colour"),
+        run(HAS_NEW_SECRETS),
+        run("lictor services deregister -id=web && fails 'no service with the ID web' lictor services deregister -id=web"),
+        run("curl -s -H 'Host: lictor.lan' 127.0.0.1:8500/v1/catalog/nodes | grep 'need a token'"),
+    ]);
+}
+
+#[test]
+fn a_server_waits_for_its_address_and_moves_to_that_of_a_virtual_machine() {
+    on_a_machine(&[
+        run("lictor setup && lictor setup -stop && ip address del 10.0.0.1/24 dev eth0"),
+        run("(lictor setup && echo finished) >said 2>&1 &"),
+        ShowsInstead("server-1", "cat $OWN/server.log", "Waiting for the address 10.0.0.1"),
+        run("grep 'Waiting for the address' said && ip address add 10.0.0.1/24 dev eth0"),
+        ShowsInstead("server-1", "cat said", "finished"),
+        run("lictor kv put colour blue && lictor device setup -board=emulated oven"),
+        run("ip address del 10.0.0.1/24 dev eth0 && ip address add 10.0.2.15/24 dev eth0"),
+        ShowsInstead("server-1", "lictor status", "its address 10.0.0.1 is gone, and the machine has 10.0.2.15"),
+        run("fails 'lictor setup -bind=10.0.2.15' lictor setup"),
+        run("lictor setup -bind=10.0.2.15 >said && grep 'need new settings: oven' said"),
+        run("fails 'with -keep-token' lictor device setup Oven"),
+        run("lictor device setup -board=emulated -keep-token oven && test $(lictor kv get colour) = blue"),
+        ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 server-1.node.consul", "10.0.2.15"),
+        ShowsInstead("server-1", "lictor operator raft list-peers", "10.0.2.15:8300"),
+        run("lictor cluster create -server=10.0.2.15 && grep 'bootstrap_expect = 1' $OWN/cluster/server-1/agent.hcl"),
     ]);
 }
 

@@ -74,9 +74,9 @@ fn every_page_with_commands_is_followed() {
     for path in pages {
         let name = path.strip_prefix(root()).unwrap().display().to_string();
         let has_commands = blocks(&fs::read_to_string(&path).unwrap()).iter().any(|block| block.language.is_none());
-        // The test `tutorial` follows that page, and the README.
-        let is_followed =
-            ["docs/tutorial.md", "docs/grow.md"].contains(&name.as_str()) || all.iter().any(|part| part.page == name);
+        // The tests `tutorial` and `first_year` follow these pages.
+        let is_followed = ["docs/tutorial.md", "docs/grow.md", "docs/single-server.md"].contains(&name.as_str())
+            || all.iter().any(|part| part.page == name);
         assert!(!has_commands || is_followed, "{name} has commands that no test runs");
     }
 }

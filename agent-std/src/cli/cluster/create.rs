@@ -364,6 +364,7 @@ fn write(context: &mut Context<'_>, folder: &Path, machine: &Machine, cluster: &
     }
     folder::write_acls(folder, &machine.name, &Acls { denies: true, tokens: Some(Tokens::new()) })?;
     fs::copy(folder.join(AUTHORITY), own.join(AUTHORITY))
+        .and_then(|_| fs::File::options().write(true).open(own.join(AUTHORITY))?.sync_all())
         .map_err(|error| format!("Error copying {AUTHORITY} to {}: {error}", own.display()))?;
     certificates::create(context, machine, &cluster.datacenter, &own)?;
     folder::write(&own.join("agent.hcl"), &settings(machine, cluster))

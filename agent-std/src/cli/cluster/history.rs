@@ -64,6 +64,13 @@ impl History {
         self.0.extend(Some(servers.into_iter().collect::<BTreeSet<_>>()).filter(|servers| !servers.is_empty()));
     }
 
+    /// Returns the history after a server has got a new address.
+    pub fn with_moved(self, old: IpAddr, new: IpAddr) -> History {
+        let moved =
+            |servers: BTreeSet<IpAddr>| servers.into_iter().map(|one| if one == old { new } else { one }).collect();
+        History(self.0.into_iter().map(moved).collect(), self.1)
+    }
+
     /// Returns all addresses, also those of former servers.
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
         self.0.iter().flatten().chain(&self.1).copied().collect()

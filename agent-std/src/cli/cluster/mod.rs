@@ -7,7 +7,7 @@ mod history;
 pub(super) mod renew;
 mod running;
 mod shared;
-mod update;
+pub(super) mod update;
 
 pub(super) use certificates::AUTHORITY;
 

@@ -92,6 +92,22 @@ fn renew(
     })
 }
 
+/// Replaces only the certificate of a machine, and its key.
+///
+/// # Errors
+/// The text names the file.
+pub(super) fn certificate(
+    context: &Context<'_>,
+    folder: &Path,
+    machine: &Machine,
+    datacenter: &str,
+) -> Result<(), String> {
+    with_drafts(folder, |drafts| {
+        certificates::create(context, machine, datacenter, drafts)?;
+        replace(drafts, &folder.join(&machine.name), &certificates::files(machine, datacenter))
+    })
+}
+
 /// Moves files from one folder to another.
 fn replace(from: &Path, to: &Path, files: &[String]) -> Result<(), String> {
     let moved = files.iter().try_for_each(|file| fs::rename(from.join(file), to.join(file)));

@@ -1,11 +1,17 @@
 //! Updates the settings in an existing `agent.hcl` that follow the cluster. Everything else in it stays as it is.
 
-use std::net::IpAddr;
+use std::{fs, net::IpAddr, path::Path};
 
 use agent_config::load::{self, Format};
 use serde_json::{Value, json};
 
-use super::{folder::Config, shared::Cluster};
+use super::{
+    folder::{self, Config, GOSSIP_KEY, Machine},
+    history::History,
+    renew,
+    shared::Cluster,
+};
+use crate::cli::context::Context;
 
 /// The new content of a config file.
 pub(super) struct Update {
@@ -29,6 +35,68 @@ pub(super) fn of(config: &Config, is_listed: bool, cluster: &Cluster) -> Result<
         ("retry_join", json!(seeds(config.retry_join(), cluster))),
         ("encrypt", json!(cluster.gossip_key)),
     ];
+    with_values(config, wanted)
+}
+
+/// Writes a new gossip key to the directory, and to the config files of all its machines.
+///
+/// # Errors
+/// The text names the file that cannot be updated.
+pub(in crate::cli) fn gossip_key(folder: &Path, key: &str) -> Result<(), String> {
+    let file = folder.join(GOSSIP_KEY);
+    if !fs::read_to_string(&file).is_ok_and(|stored| stored.trim() == key) {
+        folder::write(&file, &format!("{key}\n"))?;
+    }
+    for config in folder::configs(folder)? {
+        if let Some(update) = with_values(&config, [("encrypt", json!(key))])? {
+            folder::write(&config.path, &update.text)?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives the server `name` a new address, with a certificate for it, and lets all machines join it there. An interrupted
+/// call can be repeated.
+///
+/// # Errors
+/// Another machine has that address, or the text names the file that cannot be updated.
+pub(in crate::cli) fn address(
+    context: &Context<'_>,
+    folder: &Path,
+    name: &str,
+    old: IpAddr,
+    new: IpAddr,
+) -> Result<(), String> {
+    let configs = folder::configs(folder)?;
+    if let Some(other) = configs.iter().find(|config| config.name != name && config.address == Some(new)) {
+        return Err(format!("{} has the address {new} already", other.path.display()));
+    }
+    let certified = configs.iter().find(|config| config.name == name).and_then(Config::certified);
+    let (machine, datacenter) =
+        certified.ok_or_else(|| format!("The agent.hcl of {name} has no address or no cert_file"))?;
+    let is_former = |text: &str| text.parse().is_ok_and(|address| [old, machine.address].contains(&address));
+    let mut updates = Vec::new();
+    for config in &configs {
+        let seeds = config.retry_join().into_iter().map(|seed| if is_former(&seed) { new.to_string() } else { seed });
+        let mut wanted = vec![("retry_join", Value::from_iter(seeds))];
+        for key in ["bind_addr", "advertise_addr"] {
+            if config.name == name && config.values[key].as_str().is_some_and(is_former) {
+                wanted.push((key, json!(new)));
+            }
+        }
+        updates.extend(with_values(config, wanted)?.map(|update| (&config.path, update.text)));
+    }
+    renew::certificate(context, folder, &Machine { address: new, ..machine }, &datacenter)?;
+    History::read(folder, &datacenter, &[])?.with_moved(old, new).write(folder, &datacenter)?;
+    updates.iter().try_for_each(|(path, text)| folder::write(path, text))
+}
+
+/// Returns the update that gives these settings their `wanted` values, if the file has them.
+fn with_values(
+    config: &Config,
+    wanted: impl IntoIterator<Item = (&'static str, Value)>,
+) -> Result<Option<Update>, String> {
+    let path = config.path.display();
     let (mut update, mut values) = (Update { text: config.text.clone(), settings: Vec::new() }, config.values.clone());
     for (key, value) in wanted {
         if values[key].is_null() || values[key] == value {

@@ -44,7 +44,7 @@ pub(crate) const SPEC: Spec = Spec {
             cluster/boards.d. It also finds the previous images that `{cmd} device provision` has kept.\n\n\
             It skips boards that were removed or replaced on purpose. If a token was rotated or replaced after the \
             snapshot, it deletes the old one again. It names removed boards whose tokens are valid again.\n\n\
-            $ {cmd} device restore -cluster=cluster boards cluster/boards.d",
+            $ {cmd} device restore -cluster=cluster cluster/boards.d",
     kind: CommandKind::Leaf {
         flags: |command| {
             let site = site::args(

@@ -1,12 +1,10 @@
 //! `notify setup`: makes the server of `setup` send alerts to a URL, and tests that.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
-use agent_base::text::{hex, io_error_text};
+use agent_base::text::hex;
 use agent_config::load::{self, Format};
+use agent_health::Delivery;
 use clap::ArgMatches;
 use serde_json::{Map, Value};
 
@@ -20,7 +18,7 @@ use crate::cli::{
     setup::{
         control,
         home::Home,
-        install::file_names,
+        install::{self, file_names},
         server::{NAME, Server},
     },
 };
@@ -74,17 +72,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let path = server.master_dir().join(FILE);
     let before = path.exists().then(|| short(&path, &path.display().to_string())).transpose()?;
-    let settings = settings(present_settings(&server)?, given, matches)?;
-    let text = text_of(&settings);
+    let mut settings = settings(present_settings(&server)?, given, matches)?;
     let interrupt = Interrupt::listen()?;
-    folder::write(&path, &text)?;
-    if let Err(why) = apply(context, &mut server, &interrupt) {
+    if let Err(why) = apply(context, &mut server, &mut settings, &interrupt) {
         let reverted = revert(context, &mut server, &path, before.as_deref());
         let rest = reverted
             .map_or_else(|why| format!("The new settings may remain: {why}"), |()| "Nothing was changed.".to_owned());
         return Err(format!("{}\n{rest}", why.trim_end()).into());
     }
-    let others = write_for_others(&server, &text)?;
+    let others = write_for_others(&server, &text_of(&settings))?;
     report(context, settings["url"].as_str().unwrap_or_default(), &others);
     Ok(())
 }
@@ -157,18 +153,28 @@ fn text_of(settings: &Map<String, Value>) -> String {
     format!("lictor {{\n  notify {{\n{}  }}\n}}\n", lines.concat())
 }
 
-/// Installs the file, and sends the test message.
-fn apply(context: &Context<'_>, server: &mut Server, interrupt: &Interrupt) -> Result<(), String> {
+/// Installs the file, and sends the test message. If the answer shows that the receiver is ntfy, it chooses that format.
+fn apply(
+    context: &Context<'_>,
+    server: &mut Server,
+    settings: &mut Map<String, Value>,
+    interrupt: &Interrupt,
+) -> Result<(), String> {
+    folder::write(&server.master_dir().join(FILE), &text_of(settings))?;
     control::reload(context, server, FILE)?;
     let client = server.connect(context, &server.management_token())?.with_timeout(super::TIMEOUT);
-    interrupt.wait_for(move || super::send_test(&client).map(drop))
+    let lines = interrupt.wait_for(move || super::send_test(&client))?;
+    if lines.iter().any(|line| line == Delivery::NTFY_NEEDS_TEXT) && !settings.contains_key("format") {
+        settings.insert("format".to_owned(), "text".into());
+        return apply(context, server, settings, interrupt);
+    }
+    Ok(())
 }
 
 fn revert(context: &Context<'_>, server: &mut Server, path: &Path, before: Option<&[u8]>) -> Result<(), String> {
     match before {
         Some(before) => folder::write(path, &String::from_utf8_lossy(before))?,
-        None => fs::remove_file(path)
-            .map_err(|error| format!("Error deleting {}: {}", path.display(), io_error_text(&error)))?,
+        None => install::delete(path)?,
     }
     control::reload(context, server, FILE)
 }

@@ -3,15 +3,22 @@
 use std::{
     io,
     net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    thread,
+    time::{Duration, Instant},
 };
 
 use agent_base::{
-    os::{self, InterfaceAddress, LOOPBACK, POINT_TO_POINT, UP},
+    os::{self, InterfaceAddress},
     text::io_error_text,
 };
 
+use super::server::Server;
 use crate::cli::{context::Context, device::ask};
 
+/// How long a new server waits for a network. DHCP needs a few seconds after a boot.
+const NETWORK_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time between two checks for a network.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The ports on the server's address: RPC, and gossip within and between datacenters.
 const OWN_PORTS: [u16; 3] = [8300, 8301, 8302];
 /// The ports on 127.0.0.1: HTTP and DNS.
@@ -31,8 +38,7 @@ pub(super) fn parse(text: &str) -> Result<IpAddr, String> {
 /// # Errors
 /// There is none, or there are several and nobody to ask.
 pub(super) fn choose(context: &mut Context<'_>) -> Result<IpAddr, String> {
-    let all = os::interface_addresses().map_err(|error| format!("Error listing this machine's addresses: {error}"))?;
-    match candidates(all, os::default_route().as_deref()).as_slice() {
+    match wait_for_network(context)?.as_slice() {
         [] => Err("This machine has no IPv4 address in a network. Connect it, or pass -bind=127.0.0.1 for a server \
                    that only emulated boards can join"
             .to_owned()),
@@ -48,6 +54,16 @@ pub(super) fn choose(context: &mut Context<'_>) -> Result<IpAddr, String> {
             Ok(several[ask::choice(context, "Number of the address that your boards reach", &names)?].ip)
         }
     }
+}
+
+/// Says what to do if the machine lacks the server's address. `words` are those of the command to repeat.
+pub(in crate::cli) fn how_to_follow(context: &Context<'_>, server: &Server, words: &str) -> String {
+    let (old, command) = (server.record.address, server.command(context));
+    let new = os::main_address().map_or("ADDRESS".to_owned(), |address| address.to_string());
+    format!(
+        "The server's address {old} is not an address of this machine. Check the network, and reserve {old} in your router. \
+         Or move the server with all its data, after which its boards need new settings:\n\n    {command} {words} -bind={new}"
+    )
 }
 
 /// Checks that the address is still one of this machine.
@@ -76,45 +92,14 @@ pub(super) fn check_ports(address: IpAddr) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the addresses worth choosing. Those on the way to the internet win over bridges of containers, unless that
-/// way is a VPN. Boards only have IPv4.
-fn candidates(mut all: Vec<InterfaceAddress>, default_route: Option<&str>) -> Vec<InterfaceAddress> {
-    all.retain(|one| {
-        let is_routable = matches!(one.ip, IpAddr::V4(ip) if !ip.is_link_local() && !ip.is_loopback());
-        is_routable && one.flags & UP != 0 && one.flags & LOOPBACK == 0
-    });
-    let is_main = |one: &InterfaceAddress| Some(one.name.as_str()) == default_route && one.flags & POINT_TO_POINT == 0;
-    if all.iter().any(is_main) {
-        all.retain(is_main);
+fn wait_for_network(context: &mut Context<'_>) -> Result<Vec<InterfaceAddress>, String> {
+    let list = || os::network_addresses().map_err(|error| format!("Error listing this machine's addresses: {error}"));
+    if list()?.is_empty() {
+        context.complain("Waiting for an address, because this machine has no network");
     }
-    all
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_network_wins_over_containers_and_a_vpn_makes_it_a_question() {
-        let one = |name: &str, ip: &str, flags| InterfaceAddress {
-            name: name.to_owned(),
-            index: 1,
-            flags,
-            ip: ip.parse().unwrap(),
-            prefix: 24,
-        };
-        let all = vec![
-            one("lo", "127.0.0.1", UP | LOOPBACK),
-            one("eth0", "192.168.1.10", UP),
-            one("eth0", "fd00::1", UP),
-            one("eth1", "169.254.3.4", UP),
-            one("eth2", "10.1.1.1", 0),
-            one("docker0", "172.17.0.1", UP),
-            one("wg0", "10.8.0.2", UP | POINT_TO_POINT),
-        ];
-        let chosen = |route| candidates(all.clone(), route).into_iter().map(|one| one.name).collect::<Vec<_>>();
-        assert_eq!(chosen(Some("eth0")), ["eth0"]);
-        assert_eq!(chosen(Some("wg0")), ["eth0", "docker0", "wg0"]);
-        assert_eq!(chosen(None), ["eth0", "docker0", "wg0"]);
+    let deadline = Instant::now() + NETWORK_TIMEOUT;
+    while list()?.is_empty() && Instant::now() < deadline {
+        thread::sleep(POLL_INTERVAL);
     }
+    list()
 }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use hyper::Method;
 
 use super::{
+    address,
     install::{Copied, check, copy_files},
     server::{Runner, Server},
 };
@@ -19,8 +20,8 @@ use crate::cli::{background::Background, context::Context};
 
 /// The directories in which the package, the archive or an administrator puts the service.
 const UNITS: [&str; 3] = ["/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"];
-/// A server first reads all data of its cluster. This is the limit of `lictor.service`.
-const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// A server waits for its address, and reads all data of its cluster. This is the limit of `lictor.service`.
+const START_TIMEOUT: Duration = Duration::from_secs(900);
 /// Time between two looks at a server that starts.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -47,6 +48,10 @@ pub(super) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bo
         systemctl(&["enable", "--quiet", "lictor"])?;
     }
     if must_start {
+        let own = server.record.address;
+        if address::check_own(own).is_err() {
+            context.complain(&format!("Waiting for the address {own}, which this machine does not have"));
+        }
         restart(context, server)?;
         server.record.needs_restart = false;
         server.save()?;
@@ -79,14 +84,50 @@ pub(in crate::cli) fn reload(context: &Context<'_>, server: &mut Server, file: &
 pub(super) fn stop(server: &Server) -> Result<(), String> {
     match server.record.runner {
         Runner::Systemd => systemctl(&["disable", "--quiet", "--now", "lictor-backup.timer", "lictor"]),
+        Runner::User => backup_process(server).stop().and(pause(server)),
+    }
+}
+
+/// Stops the server until its next start, or the next boot.
+///
+/// # Errors
+/// It still runs.
+pub(super) fn pause(server: &Server) -> Result<(), String> {
+    match server.record.runner {
+        Runner::Systemd => systemctl(&["stop", "lictor"]),
         Runner::User => process(server).stop().map(drop),
     }
 }
 
+/// The process that takes the place of the timer without systemd.
+pub(super) fn backup_process(server: &Server) -> Background {
+    Background::new(&server.home.path, "backup")
+}
+
+/// Returns a command that starts this program.
+///
+/// # Errors
+/// The system does not say where that is.
+pub(super) fn own_program() -> Result<Command, String> {
+    std::env::current_exe().map(Command::new).map_err(|error| format!("Error finding this program: {error}"))
+}
+
+/// Lets the service read a file below `top`, as its unit does for `/etc/lictor`.
+///
+/// # Errors
+/// What the tools have printed.
+pub(super) fn let_agent_read(file: &Path, top: &Path) -> Result<(), String> {
+    for path in file.ancestors().take_while(|path| *path != top).map(Path::to_string_lossy) {
+        run("chgrp", &["lictor", &path])?;
+        run("chmod", &["g+rX", &path])?;
+    }
+    Ok(())
+}
+
 /// Says where the server's log is.
-pub(super) fn log(server: &Server) -> String {
+pub(super) fn log(context: &Context<'_>, server: &Server) -> String {
     match server.record.runner {
-        Runner::Systemd => "journalctl -u lictor".to_owned(),
+        Runner::Systemd => format!("{}journalctl -u lictor", server.sudo(context)),
         Runner::User => process(server).log().display().to_string(),
     }
 }
@@ -96,16 +137,20 @@ pub(super) fn log(server: &Server) -> String {
 /// # Errors
 /// What it has printed.
 pub(super) fn systemctl(args: &[&str]) -> Result<(), String> {
-    let output = Command::new("systemctl").args(args).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| format!("Error starting systemctl: {}", io_error_text(&error)))?;
+    run("systemctl", args)
+}
+
+fn run(program: &str, args: &[&str]) -> Result<(), String> {
+    let output = Command::new(program).args(args).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("Error starting {program}: {}", io_error_text(&error)))?;
     if output.status.success() {
         return Ok(());
     }
-    Err(format!("`systemctl {}` failed: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
+    Err(format!("`{program} {}` failed: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
 }
 
 /// Copies the files if they are valid, and notes whether they need a restart. The one that is `reloaded` does not.
-fn install(server: &mut Server, reloaded: Option<&str>) -> Result<Copied, String> {
+pub(super) fn install(server: &mut Server, reloaded: Option<&str>) -> Result<Copied, String> {
     check(server, &server.master_dir())?;
     let copied = copy_files(server)?;
     server.record.needs_restart |= copied.changed.iter().any(|name| Some(name.as_str()) != reloaded);
@@ -120,11 +165,10 @@ fn restart(context: &Context<'_>, server: &Server) -> Result<(), String> {
     let process = process(server);
     match server.record.runner {
         Runner::Systemd => systemctl(&["restart", "lictor"])
-            .map_err(|why| format!("{why}\n`{}` shows why the server does not start.", log(server)))?,
+            .map_err(|why| format!("{why}\n`{}` shows why the server does not start.", log(context, server)))?,
         Runner::User => {
             process.stop()?;
-            let program = std::env::current_exe().map_err(|error| format!("Error finding this program: {error}"))?;
-            let mut agent = Command::new(program);
+            let mut agent = own_program()?;
             agent.arg("agent").arg(format!("-config-dir={}", server.config_dir().display()));
             process.start(agent)?;
         }
@@ -153,7 +197,7 @@ fn why_it_is_silent(context: &Context<'_>, server: &Server) -> String {
          setup`. Its log: {2}",
         server.http_address(),
         server.command(context),
-        log(server)
+        log(context, server)
     )
 }
 

@@ -1,20 +1,21 @@
 //! Gives an empty cluster its management token.
 //!
 //! With `acl bootstrap`, the first user of the machine who calls it would own the cluster. So the server starts with the token in
-//! a config file. That file is deleted afterwards, or the token would return whenever somebody has revoked it.
+//! a config file. That file is deleted afterwards, and the server is restarted. A server that has the setting creates the token
+//! again whenever somebody has revoked it.
 
 use std::{
-    fs, io,
+    fs,
     path::Path,
     thread,
     time::{Duration, Instant},
 };
 
-use agent_base::text::{io_error_text, uuid};
+use agent_base::text::uuid;
 use serde_json::Value;
 
 use super::{
-    control,
+    control, install, secrets,
     server::{NAME, Server},
 };
 use crate::cli::{client::ClientError, cluster::folder, context::Context};
@@ -38,6 +39,7 @@ pub(super) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bo
     let mut was_started = control::start(context, server)?;
     // systemd may have started it without data before.
     if has_data && !server.master_dir().join(FILE).exists() && is_empty(context, server)? {
+        secrets::reset_keyrings(server)?;
         write_file(server)?;
         was_started = control::start(context, server)?;
     }
@@ -48,7 +50,8 @@ pub(super) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bo
         while client.read("/v1/acl/token/self", &[]).is_err() && Instant::now() < deadline {
             thread::sleep(POLL_INTERVAL);
         }
-        delete_file(server)?;
+        install::delete(&server.master_dir().join(FILE))?;
+        control::start(context, server)?;
     }
     Ok(was_started)
 }
@@ -89,18 +92,5 @@ fn write_file(server: &Server) -> Result<(), String> {
     let secret = folder::secret(&server.management_token(), || Ok(uuid()))?;
     let text = format!("acl {{\n  tokens {{\n    initial_management = {}\n  }}\n}}\n", Value::from(secret));
     folder::write(&server.master_dir().join(FILE), &text)?;
-    server.save()
-}
-
-fn delete_file(server: &mut Server) -> Result<(), String> {
-    for path in [server.config_dir().join(FILE), server.master_dir().join(FILE)] {
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(format!("Error deleting {}: {}", path.display(), io_error_text(&error)));
-            }
-            _ => {}
-        }
-    }
-    server.record.installed.remove(FILE);
     server.save()
 }

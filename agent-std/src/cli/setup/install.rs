@@ -68,16 +68,37 @@ pub(in crate::cli) fn copy_files(server: &Server) -> Result<Copied, String> {
 /// # Errors
 /// They are invalid, or would take the socket away through which commands reach the server.
 pub(in crate::cli) fn check(server: &Server, folder: &Path) -> Result<(), String> {
-    let failed = |why: String| format!("Error in the config files of {}: {}", folder.display(), why.trim_end());
-    let written = load::read_all(&Sources { paths: vec![folder.to_owned()], ..Sources::default() });
-    let settings = written.and_then(load::Loaded::whole).and_then(|written| Settings::resolve(written, false));
-    if settings.map_err(failed)?.http.iter().any(|listen| listen.to_string() == server.http_address()) {
+    if settings(folder)?.http.iter().any(|listen| listen.to_string() == server.http_address()) {
         return Ok(());
     }
-    Err(failed(format!(
-        "addresses.http must also have {}, through which commands reach the server",
-        server.http_address()
-    )))
+    let why =
+        format!("addresses.http must also have {}, through which commands reach the server", server.http_address());
+    Err(invalid(folder, &why))
+}
+
+/// Reads the config files in `folder`.
+///
+/// # Errors
+/// They are invalid.
+pub(super) fn settings(folder: &Path) -> Result<Settings, String> {
+    let written = load::read_all(&Sources { paths: vec![folder.to_owned()], ..Sources::default() });
+    let settings = written.and_then(load::Loaded::whole).and_then(|written| Settings::resolve(written, false));
+    settings.map_err(|why| invalid(folder, &why))
+}
+
+fn invalid(folder: &Path, why: &str) -> String {
+    format!("Error in the config files of {}: {}", folder.display(), why.trim_end())
+}
+
+/// Deletes a file, if it exists.
+///
+/// # Errors
+/// The text names it.
+pub(in crate::cli) fn delete(path: &Path) -> Result<(), String> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("deleting", path, &error)),
+        _ => Ok(()),
+    }
 }
 
 /// Whether a file in the config directory is the one that was copied there.

@@ -2,35 +2,37 @@
 //!
 //! Each step finds out whether it is done, so a repeated command continues an interrupted one.
 
-mod address;
+pub(super) mod address;
 mod backups;
 pub(super) mod control;
 mod first_token;
 pub(super) mod home;
 pub(super) mod install;
+mod plan;
+mod relocate;
+mod restore;
+pub(super) mod saved_files;
+pub(super) mod secrets;
 pub(super) mod server;
 
-use std::{fs, net::IpAddr, path::Path};
+use std::{fs, path::Path};
 
 use agent_base::os;
-use agent_config::load::Format;
 use clap::ArgMatches;
 use serde_json::Value;
 
 use self::{
     backups::TOKEN as BACKUP_TOKEN,
     home::Home,
+    restore::Backup,
     server::{NAME, Runner, Server},
 };
 use super::{
     CommandKind, Spec, acl,
-    cluster::{
-        self,
-        folder::{self, Config},
-    },
+    cluster::{self, folder},
     context::{Context, Outcome},
-    device::ask,
     flags, nested,
+    snapshot::backup,
     table::{columns, row},
 };
 
@@ -44,14 +46,19 @@ pub(super) const SPEC: Spec = Spec {
             As root or with sudo, the server is the package's systemd service, and starts at boot. Otherwise it is a \
             process of your own in the background.\n\n\
             The command can be repeated, and never overwrites a cluster. It then starts the server if that is not \
-            running, and restarts it if its files in the cluster directory have changed.\n\n\
-            $ sudo {cmd} setup",
+            running, restarts it if its files in the cluster directory have changed, and takes a backup.\n\n\
+            $ sudo {cmd} setup\n\
+            $ sudo {cmd} setup -restore=lictor-backup",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
                 flags::text("bind", "address", {
                     "The IP address at which boards and other machines reach the server. The default is the one in this \
-                     machine's network."
+                     machine's network. An existing server moves there, with all its data."
+                }),
+                flags::text("restore", "path", {
+                    "Put back what the server has lost, also on a new machine: from the newest backup in this directory, or \
+                     from the backup with this .snap file."
                 }),
                 flags::switch("stop", "Stop the server and its backups. Its data stays."),
             ])
@@ -63,37 +70,59 @@ pub(super) const SPEC: Spec = Spec {
 
 /// The config file that gives commands their way to the server. It is read first, so that the user's own settings count.
 const FILE: &str = "00-setup.hcl";
-/// The longest path of a Unix socket on Linux and macOS, in bytes.
-const LONGEST_SOCKET: usize = 103;
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
-    flags::excludes(matches, "stop", &["bind"])?;
+    flags::excludes(matches, "stop", &["bind", "restore"])?;
     if os::has_unix_sockets().is_err() || !cfg!(feature = "server") {
         return Err("This command needs the whole program, on Linux or macOS".into());
     }
     let bind = flags::value(matches, "bind").map(address::parse).transpose()?;
     let home = Home::find(context)?;
-    let known = Server::load(home.clone())?;
     if flags::is_on(matches, "stop") {
-        return stop(context, &known.ok_or("You have not set up a server on this machine")?);
+        return stop(context, &Server::load(home)?.ok_or("You have not set up a server on this machine")?);
     }
-    let mut server = match known {
-        Some(server) => check_known(context, server, bind)?,
-        None => plan(context, home, bind)?,
+    let backup = flags::value(matches, "restore").map(|path| Backup::open(context, Path::new(path))).transpose()?;
+    let mut server = match &backup {
+        Some(backup) => backup.put_files_back(context, home, bind)?,
+        None => plan::server(context, home, bind)?,
     };
     write_files(context, &server)?;
+    backups::remove_former_check(&server)?;
     server.save()?;
+    // The master copy has another address than the record if a move was interrupted.
+    let configured = plan::master_config(&server.home)?.and_then(|config| config.address);
+    if let Some(wanted) = bind.or(configured)
+        && (wanted != server.record.address || configured.is_some_and(|configured| configured != wanted))
+    {
+        relocate::write_files(context, &mut server, wanted)?;
+    }
     let was_started = first_token::start(context, &mut server)?;
+    if let Some(backup) = &backup {
+        backup.put_data_back(context, &mut server)?;
+    }
     enable_acls(context, &server)?;
     let backup_token = server.home.cluster().join(BACKUP_TOKEN);
     if backup_token.exists() && first_token::is_unknown(context, &server, &backup_token)? {
         return Err(how_to_restore(context, &server).into());
     }
-    let how_often = backups::enable(context, &mut server)?;
-    let state = if was_started { "is running" } else { "was already running" };
-    report(context, &server, state, how_often);
+    if let Err(why) = follow_secrets(&mut server) {
+        context.complain(&format!("Warning: the cluster directory may lack the current gossip key. {why}"));
+    }
+    relocate::report(context, &mut server)?;
+    backups::enable(context, &mut server)?;
+    if address::check_own(server.record.address).is_err() {
+        return Err(address::how_to_follow(context, &server, "setup").into());
+    }
+    report(context, &server, if was_started { "is running" } else { "was already running" });
     Ok(())
+}
+
+/// Notes the secrets of a server that has its data. The gossip key may have been rotated from another machine.
+fn follow_secrets(server: &mut Server) -> Result<(), String> {
+    let Some(key) = secrets::live_key(server) else { return secrets::remember(server) };
+    secrets::set_gossip_key(server, &key)?;
+    control::install(server, Some("agent.hcl")).map(drop)
 }
 
 fn stop(context: &mut Context<'_>, server: &Server) -> Outcome {
@@ -103,120 +132,22 @@ fn stop(context: &mut Context<'_>, server: &Server) -> Outcome {
     Ok(())
 }
 
-/// Checks that a new server disturbs nothing, and only then writes its record.
-fn plan(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<Server, String> {
-    let runner = if os::is_root() && control::has_service() { Runner::Systemd } else { Runner::User };
-    let restored = restored(&home)?;
-    let address = match (restored.as_ref().and_then(|config| config.address), bind) {
-        (Some(own), Some(bind)) if own != bind => return Err(format!("The cluster's server has the address {own}")),
-        (Some(address), _) | (None, Some(address)) => address,
-        (None, None) => address::choose(context)?,
-    };
-    address::check_own(address)?;
-    let server = Server::new(home, runner, address);
-    if restored
-        .as_ref()
-        .is_some_and(|config| config.values["data_dir"].as_str().map(Path::new) != Some(&server.data_dir()))
-    {
-        return Err(format!(
-            "The server in {} had other directories. Set it up as before: with or without sudo, and as the same user",
-            server.home.cluster().display()
-        ));
-    }
-    check_unused(&server, restored.is_some())?;
-    address::check_ports(address)?;
-    let socket = server.socket().display().to_string();
-    if socket.len() > LONGEST_SOCKET || socket.contains(char::is_whitespace) {
-        return Err(format!(
-            "{socket} cannot be a socket: it is too long, or has a space. Set XDG_DATA_HOME to another directory"
-        ));
-    }
-    if runner == Runner::User && control::has_service() && context.terminal.can_ask {
-        let command = context.product.command();
-        context.complain("Without sudo, the server runs as a process of your own, and does not start at boot.");
-        if !ask::confirm(context, "Continue without sudo?")? {
-            return Err(format!("Nothing was changed. Run `sudo {command} setup`"));
-        }
-    }
-    Home::create(&server.home.path)?;
-    server.save()?;
-    Ok(server)
-}
-
-/// Returns the settings of the server if the user has put its cluster directory back from a backup.
-fn restored(home: &Home) -> Result<Option<Config>, String> {
-    let configs = folder::configs(&home.cluster())?;
-    Ok(configs.into_iter().find(|config| config.name == NAME && config.path.with_file_name(FILE).exists()))
-}
-
 fn how_to_restore(context: &Context<'_>, server: &Server) -> String {
-    let (command, backups) = (server.command(context), server.backup_dir());
-    let newest = install::file_names(&backups).unwrap_or_default().into_iter().rfind(|name| name.ends_with(".snap"));
-    let file = newest.map_or("FILE".into(), |name| backups.join(name));
     format!(
         "The cluster does not know the token of its backups, so the server has probably lost its data. Restore your newest \
-         backup, and then repeat this command:\n\n    {command} snapshot restore {}\n    {command} setup\n\n\
-         To go on with the cluster as it is, delete {} instead.",
-        file.display(),
+         backup:\n\n    {}\n\nTo go on with the cluster as it is, delete {} instead.",
+        restore_command(context, server),
         server.home.cluster().join(BACKUP_TOKEN).display()
     )
 }
 
-/// Refuses the places of another agent, which may only be stopped.
-fn check_unused(server: &Server, is_restored: bool) -> Result<(), String> {
-    let entries = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut config_dirs = vec![server.config_dir()];
-    if server.record.runner == Runner::Systemd {
-        config_dirs.push("/etc/consul.d".into());
-    }
-    let config = config_dirs.iter().flat_map(|folder| entries(folder)).find(|file| Format::of(file).is_some());
-    let cluster = entries(&server.home.cluster()).next().filter(|_| !is_restored);
-    let found = config.or_else(|| entries(&server.data_dir()).next()).or(cluster);
-    match found {
-        None => Ok(()),
-        Some(path) => Err(format!(
-            "This machine already has the files of an agent, such as {}, so nothing was changed. If you no longer need \
-             that agent, stop it, and move its config files and its data away",
-            path.display()
-        )),
-    }
+fn restore_command(context: &Context<'_>, server: &Server) -> String {
+    let folder = if has_backups(server) { server.backup_dir() } else { "DIRECTORY".into() };
+    format!("{} setup -restore={}", server.command(context), folder.display())
 }
 
-/// Checks that the command can be repeated for this server.
-fn check_known(context: &Context<'_>, server: Server, bind: Option<IpAddr>) -> Result<Server, String> {
-    server.check_rights(context, "setup")?;
-    let address = server.record.address;
-    if bind.is_some_and(|bind| bind != address) {
-        let advice = start_over(context, &server);
-        return Err(format!("The server has the address {address}, which is in its boards' settings. {advice}"));
-    }
-    if !server.answers() {
-        address::check_own(address).map_err(|why| {
-            format!("{why} any more. Give it back, with a reservation in your router. {}", start_over(context, &server))
-        })?;
-    }
-    // Another user may have set up the service since this one's was purged.
-    let authority = |folder: &Path| fs::read(folder.join(cluster::AUTHORITY)).ok();
-    let is_foreign = authority(&server.config_dir()).is_some()
-        && authority(&server.config_dir()) != authority(&server.master_dir())
-        && !install::is_as_installed(&server, cluster::AUTHORITY);
-    if is_foreign {
-        let path = server.config_dir();
-        return Err(format!("{} belongs to another cluster, so nothing was changed", path.display()));
-    }
-    Ok(server)
-}
-
-fn start_over(context: &Context<'_>, server: &Server) -> String {
-    let (command, home) = (server.command(context), server.home.path.display());
-    let places = match server.record.runner {
-        Runner::Systemd => format!("{home}, and the files in /etc/lictor and /var/lib/lictor"),
-        Runner::User => home.to_string(),
-    };
-    format!(
-        "To start over with a new cluster, switch your emulated boards off with `device setup -stop`, run `{command} setup \
-         -stop`, and delete {places}"
-    )
+fn has_backups(server: &Server) -> bool {
+    backup::snapshots(&server.backup_dir()).is_ok_and(|all| !all.is_empty())
 }
 
 /// Creates the cluster directory, if it is missing.
@@ -224,8 +155,8 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
     let master = server.master_dir();
     if !master.join("agent.hcl").exists() {
         if !server.record.installed.is_empty() {
-            let advice = start_over(context, server);
-            return Err(format!("{} is missing. Put it back from your backup. {advice}", master.display()));
+            let (path, command) = (master.join("agent.hcl"), restore_command(context, server));
+            return Err(format!("{} is missing. `{command}` puts it back from a backup", path.display()));
         }
         let args = [
             format!("-server={NAME}={}", server.record.address),
@@ -248,21 +179,31 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
         Runner::Systemd => {
             "\n# Like the TCP port, it gives nobody a permission.\nunix_sockets {\n  mode = \"666\"\n}\n"
         }
-        Runner::User => "\n# For the backups.\nenable_local_script_checks = true\n",
+        Runner::User => "\n# Checks in these config files may run programs.\nenable_local_script_checks = true\n",
     };
     folder::write(&master.join(FILE), &text)
 }
 
 fn enable_acls(context: &Context<'_>, server: &Server) -> Result<(), String> {
+    let token = server.management_token();
+    if token.exists() && first_token::is_unknown(context, server, &token)? {
+        return Err(format!(
+            "The cluster does not know the token in {}. Write a valid management token there. If you have none, `{}` takes \
+             that of a backup, and `{} acl bootstrap` says how to get a new one",
+            token.display(),
+            restore_command(context, server),
+            context.product.command()
+        ));
+    }
     let args = [format!("-dir={}", server.home.cluster().display()), format!("-http-addr={}", server.http_address())];
     nested::quietly(context, &acl::enable::SPEC, &args).map_err(|why| {
         // Its further paragraphs are about flags that this command does not have.
         let cause = why.split("\n\n").next().unwrap_or_default();
-        format!("{cause}\nThe server's log: {}\n{}", control::log(server), start_over(context, server))
+        format!("{cause}\nThe server's log: {}", control::log(context, server))
     })
 }
 
-fn report(context: &mut Context<'_>, server: &Server, state: &str, how_often: &str) {
+fn report(context: &mut Context<'_>, server: &Server, state: &str) {
     let (address, command) = (server.record.address, context.product.command());
     context.say(&format!("{NAME} {state} on {address}, with TLS, ACLs and the encrypted channel for boards.\n"));
     let boot = match server.record.runner {
@@ -272,8 +213,8 @@ fn report(context: &mut Context<'_>, server: &Server, state: &str, how_often: &s
     context.say(&columns(&[
         row(["Web UI", "http://127.0.0.1:8500/ui/"]),
         row(["Log in with", &format!("the token in {}", server.management_token().display())]),
-        row(["Backups", &format!("{how_often}, in {}", server.backup_dir().display())]),
-        row(["Log", &control::log(server)]),
+        row(["Backups", &format!("every six hours, in {}", server.backup_dir().display())]),
+        row(["Log", &control::log(context, server)]),
         row(["At boot", &boot]),
     ]));
     match address.is_loopback() {

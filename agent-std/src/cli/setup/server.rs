@@ -38,7 +38,7 @@ pub(in crate::cli) enum Runner {
 }
 
 /// The content of `setup.json`.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::cli) struct Record {
     format: u32,
     pub runner: Runner,
@@ -48,6 +48,12 @@ pub(in crate::cli) struct Record {
     /// Whether the server has not read all of them yet.
     #[serde(default)]
     pub needs_restart: bool,
+    /// Whether its backups have its files, and report their results. Those that 0.3.0 has set up do neither.
+    #[serde(default)]
+    pub saves_files: bool,
+    /// The former address, until the user has learned who still has that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_from: Option<IpAddr>,
 }
 
 /// The server of this user.
@@ -61,7 +67,15 @@ impl Server {
     pub fn new(home: Home, runner: Runner, address: IpAddr) -> Self {
         Server {
             home,
-            record: Record { format: FORMAT, runner, address, installed: BTreeMap::new(), needs_restart: false },
+            record: Record {
+                format: FORMAT,
+                runner,
+                address,
+                installed: BTreeMap::new(),
+                needs_restart: false,
+                saves_files: false,
+                moved_from: None,
+            },
         }
     }
 
@@ -116,7 +130,11 @@ impl Server {
     /// The text names the file.
     pub fn save(&self) -> Result<(), String> {
         let text = serde_json::to_string_pretty(&self.record).map_err(|error| error.to_string())?;
-        folder::write(&self.home.record(), &(text + "\n"))?;
+        let text = text + "\n";
+        // A full disk must not keep `setup` from starting the server.
+        if !std::fs::read_to_string(self.home.record()).is_ok_and(|stored| stored == text) {
+            folder::write(&self.home.record(), &text)?;
+        }
         // The user's other commands must be able to read it, also if this one is killed.
         os::hand_over(&self.home.path).map_err(|error| format!("Error in {}: {error}", self.home.path.display()))
     }
@@ -173,9 +191,13 @@ impl Server {
 
     /// Returns the words with which the user starts a command that changes the server.
     pub fn command(&self, context: &Context<'_>) -> String {
+        format!("{}{}", self.sudo(context), context.product.command())
+    }
+
+    /// Returns `sudo` and a blank if the user needs that for this server.
+    pub fn sudo(&self, context: &Context<'_>) -> &'static str {
         let is_root_login = os::is_root() && context.env("SUDO_USER").is_none();
-        let sudo = if self.record.runner == Runner::Systemd && !is_root_login { "sudo " } else { "" };
-        format!("{sudo}{}", context.product.command())
+        if self.record.runner == Runner::Systemd && !is_root_login { "sudo " } else { "" }
     }
 
     /// # Errors

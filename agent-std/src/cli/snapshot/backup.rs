@@ -1,29 +1,32 @@
 //! `snapshot backup`: saves a verified snapshot into a directory, and deletes the oldest ones there.
-//!
-//! The number in a file's name gives the order, because the clock may be wrong. Nothing is deleted before the new file is
-//! durable and has been read back.
+
+mod directory;
 
 use std::{
-    fs::{self, File},
-    io,
-    path::{Path, PathBuf},
+    path::PathBuf,
+    thread,
     time::{Duration, SystemTime},
 };
 
-use agent_base::{go_duration::parse_duration, text::io_error_text, whole_file};
-use agent_store::archive::{self, ArchiveError};
+use agent_base::{clock::UnixTime, go_duration::parse_duration};
+use agent_health::backups::{KEYS, Report};
 use bytes::Bytes;
 use clap::ArgMatches;
 use hyper::Method;
 use indicatif::ProgressBar;
 
-use super::checked;
+pub(in crate::cli) use self::directory::{snapshots, verify};
 use crate::cli::{
     CommandKind, Spec,
     client::Client,
     context::{Context, Outcome, single},
     flags,
     http_agent::succeeded,
+    setup::{
+        home::Home,
+        saved_files::SavedFiles,
+        server::{NAME, Server},
+    },
 };
 
 pub(in crate::cli) const SPEC: Spec = Spec {
@@ -44,6 +47,14 @@ pub(in crate::cli) const SPEC: Spec = Spec {
                     "duration",
                     "Do nothing while the newest snapshot is younger than this, such as 24h.",
                 ),
+                flags::switch("repeat", "With -if-older: keep running, and check every minute whether a backup is due."),
+                flags::text("report", "node", {
+                    "Write the result to the key lictor/backups/NODE. The servers then send an alert if it is a failure, or if \
+                     no other one follows within 13 hours."
+                }),
+                flags::text("setup", "directory", {
+                    "The directory with the setup.json of `setup`. Also save the files of its server, and report as that server."
+                }),
             ])
         },
         run,
@@ -54,32 +65,120 @@ pub(in crate::cli) const SPEC: Spec = Spec {
 /// A week of the package's timer.
 const DEFAULT_KEEP: usize = 28;
 /// Timeout of the download. The largest archive has 1 GiB, which takes this long at 5 Mbit/s.
-const TIMEOUT: Duration = Duration::from_secs(30 * 60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// Timeout of the report. An agent waits up to 7 s for a leader.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time between two checks with `-repeat`.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What the flags ask for.
+struct Job<'a> {
+    matches: &'a ArgMatches,
+    folder: PathBuf,
+    keep: usize,
+    /// The directory of `setup`.
+    home: Option<Home>,
+    /// The node for which the result is reported.
+    node: Option<&'a str>,
+}
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let folder = PathBuf::from(single(&flags::values(matches, "args"), "Missing DIRECTORY argument")?);
     let keep = flags::value(matches, "keep").map_or(Some(DEFAULT_KEEP), |text| text.parse().ok());
     let keep = keep.filter(|keep| *keep > 0).ok_or("-keep must be at least 1")?;
+    flags::needs(matches, "repeat", "if-older")?;
+    // The unit passes these flags even if they have no value.
+    let given = |flag| flags::value(matches, flag).filter(|value| !value.is_empty());
+    let home = given("setup").map(|path| Home { path: path.into() });
+    let node = given("report").or(home.is_some().then_some(NAME));
+    let job = Job { matches, folder, keep, home, node };
     if let Some(text) = flags::value(matches, "if-older") {
         let limit = parse_duration(text).map_err(|_| format!("-if-older={text}: give a duration, such as 24h"))?;
-        if let Some(newest) = younger_than(&folder, limit.duration(), SystemTime::now())? {
+        if flags::is_on(matches, "repeat") {
+            return job.repeat(context, limit.duration());
+        }
+        if let Some(newest) = job.younger_than(limit.duration()) {
             context.say(&format!("The newest snapshot is younger than {text}: {}", newest.display()));
             return Ok(());
         }
     }
-    let archive = download(&Client::connect(context, matches)?)
-        .map_err(|error| format!("Error saving snapshot: {error}. No older snapshot was deleted"))?;
-    let saved = store(&folder, &archive, SystemTime::now(), keep)?;
-    saved.warnings.iter().for_each(|warning| context.complain(&format!("Warning: {warning}")));
-    context.say(&format!("Saved and verified snapshot to index {}: {}", saved.index, saved.path.display()));
-    Ok(())
+    let taken = job.take(context);
+    let reported = job.report(context, &taken);
+    taken?;
+    Ok(reported?)
 }
 
-/// Returns the newest snapshot if it is younger than `limit`. One from the future does not count, because the clock was wrong.
-fn younger_than(folder: &Path, limit: Duration, now: SystemTime) -> Result<Option<PathBuf>, String> {
-    let age = |path: &Path| now.duration_since(fs::metadata(path).ok()?.modified().ok()?).ok();
-    let newest = list(folder, ".snap")?.into_iter().next().map(|(_, path)| path);
-    Ok(newest.filter(|path| age(path).is_some_and(|age| age < limit)))
+/// The files that a new backup lacks, each with the reason, or why there is no new backup.
+type Taken = Result<Vec<String>, String>;
+
+impl Job<'_> {
+    /// Takes a backup whenever the newest one is older than `limit`, until the directory of `setup` is deleted.
+    fn repeat(&self, context: &mut Context<'_>, limit: Duration) -> Outcome {
+        let mut last: Taken = Ok(Vec::new());
+        let mut is_reported = true;
+        while self.home.as_ref().is_none_or(|home| home.path.exists()) {
+            if last.is_err() || self.younger_than(limit).is_none() {
+                let taken = self.take(context);
+                if let Err(why) = &taken
+                    && taken != last
+                {
+                    context.complain(why);
+                }
+                (last, is_reported) = (taken, false);
+            }
+            is_reported = is_reported || self.report(context, &last).is_ok();
+            let _ = context.out.flush();
+            thread::sleep(POLL_INTERVAL);
+        }
+        Err("The directory in -setup does not exist".into())
+    }
+
+    /// If the directory cannot be read, the backup fails with that error.
+    fn younger_than(&self, limit: Duration) -> Option<PathBuf> {
+        directory::younger_than(&self.folder, limit, SystemTime::now()).ok().flatten()
+    }
+
+    fn take(&self, context: &mut Context<'_>) -> Taken {
+        let archive = download(&Client::connect(context, self.matches)?)
+            .map_err(|error| format!("Error saving snapshot: {error}. No older snapshot was deleted"))?;
+        let (files, unsaved) = match self.server() {
+            Ok(None) => (None, Vec::new()),
+            Ok(Some(server)) => {
+                let files = SavedFiles::collect(&server);
+                let unsaved = files.manifest.unsaved.clone();
+                (Some(files), unsaved)
+            }
+            Err(why) => (None, vec![why]),
+        };
+        let saved = directory::store(&self.folder, &archive, files.as_ref(), SystemTime::now(), self.keep)?;
+        saved.warnings.iter().chain(&unsaved).for_each(|warning| context.complain(&format!("Warning: {warning}")));
+        context.say(&format!("Saved and verified snapshot to index {}: {}", saved.index, saved.path.display()));
+        Ok(unsaved)
+    }
+
+    fn server(&self) -> Result<Option<Server>, String> {
+        let Some(home) = &self.home else { return Ok(None) };
+        Server::load(home.clone())?.map(Some).ok_or_else(|| format!("{} is missing", home.record().display()))
+    }
+
+    fn report(&self, context: &Context<'_>, taken: &Taken) -> Result<(), String> {
+        let Some(node) = self.node else { return Ok(()) };
+        let error = match taken {
+            Ok(unsaved) if unsaved.is_empty() => None,
+            Ok(unsaved) => Some(format!("it lacks files: {}", unsaved.join("; "))),
+            Err(why) => Some(why.clone()),
+        };
+        let value = serde_json::to_vec(&Report { time: UnixTime::now(), error }).map_err(|error| error.to_string())?;
+        let write = |client: Client| {
+            let written = client.with_timeout(REPORT_TIMEOUT).put(&format!("/v1/kv/{KEYS}{node}"), &[], value.clone());
+            written.map(drop).map_err(|error| format!("Error writing the result to the key {KEYS}{node}: {error}"))
+        };
+        // The token of the backups may be the cause of the failure.
+        Client::connect(context, self.matches).and_then(write).or_else(|why| match self.server() {
+            Ok(Some(server)) => write(server.connect(context, &server.management_token())?),
+            _ => Err(why),
+        })
+    }
 }
 
 fn download(client: &Client) -> Result<Bytes, String> {
@@ -89,166 +188,4 @@ fn download(client: &Client) -> Result<Bytes, String> {
     });
     let answer = answer.map_err(|_| format!("it has not arrived within {} minutes", TIMEOUT.as_secs() / 60))?;
     answer.and_then(succeeded).map_err(|error| error.to_string())
-}
-
-/// A new backup.
-#[derive(Debug)]
-struct Saved {
-    path: PathBuf,
-    index: u64,
-    warnings: Vec<String>,
-}
-
-/// Adds `archive` to the backups in `folder`, and deletes those that are older than `keep` intact ones.
-fn store(folder: &Path, archive: &[u8], now: SystemTime, keep: usize) -> Result<Saved, String> {
-    let (meta, content) = checked(archive).map_err(|error| format!("Error verifying snapshot: {error}"))?;
-    // Newer servers may write records that this program does not know.
-    let mut warnings: Vec<_> =
-        content.err().map(|error| format!("servers of this version cannot restore it: {error}")).into_iter().collect();
-    // An interrupted run may have left a part of a file.
-    list(folder, ".snap.new")?.iter().try_for_each(|(_, draft)| delete(draft))?;
-    let older = list(folder, ".snap")?;
-    let number = older.first().map_or(1, |(newest, _)| u64::from(*newest) + 1);
-    let time = humantime::format_rfc3339_seconds(now.max(SystemTime::UNIX_EPOCH)).to_string().replace(['-', ':'], "");
-    let path = folder.join(format!("lictor-{number:06}-{time}.snap"));
-    whole_file::write(&path, archive).map_err(|error| failed("writing", &path, &error))?;
-    verify(&path)?.map_err(|error| format!("Error verifying {}: {error}", path.display()))?;
-
-    let mut intact = 1;
-    for (_, old) in older {
-        match (verify(&old)?, intact < keep) {
-            (Ok(_), true) => intact += 1,
-            (Err(error), true) => warnings.push(format!("{} is damaged, and does not count: {error}", old.display())),
-            // The snapshots of servers that have lost their data must not replace those that can bring it back.
-            (Ok(index), false) if index > meta.index => warnings.push(format!(
-                "{} stays, because its index {index} is higher than the cluster's. Have the servers lost their data?",
-                old.display()
-            )),
-            (_, false) => delete(&old)?,
-        }
-    }
-    Ok(Saved { path, index: meta.index, warnings })
-}
-
-/// Returns the files `lictor-NUMBER-TIME` with this suffix and their numbers, the newest first.
-fn list(folder: &Path, suffix: &str) -> Result<Vec<(u32, PathBuf)>, String> {
-    let number = |path: &Path| {
-        let name = path.file_name()?.to_str()?.strip_prefix("lictor-")?.strip_suffix(suffix)?;
-        let (number, time) = name.split_once('-')?;
-        let is_time = time.replace(|letter: char| letter.is_ascii_digit(), "0") == "00000000T000000Z";
-        number.parse().ok().filter(|_| is_time)
-    };
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder).map_err(|error| failed("reading", folder, &error))? {
-        let path = entry.map_err(|error| failed("reading", folder, &error))?.path();
-        found.extend(number(&path).map(|number| (number, path)));
-    }
-    found.sort_unstable_by(|a, b| b.cmp(a));
-    Ok(found)
-}
-
-/// Returns the index of an archive, or why it is damaged. The outer error means that it cannot be opened.
-fn verify(path: &Path) -> Result<Result<u64, ArchiveError>, String> {
-    let file = File::open(path).map_err(|error| failed("reading", path, &error))?;
-    Ok(archive::read(file, |_| Ok(())).map(|(meta, ())| meta.index))
-}
-
-fn delete(path: &Path) -> Result<(), String> {
-    fs::remove_file(path).map_err(|error| failed("deleting", path, &error))
-}
-
-fn failed(action: &str, path: &Path, error: &io::Error) -> String {
-    format!("Error {action} {}: {}", path.display(), io_error_text(error))
-}
-
-#[cfg(test)]
-mod tests {
-    use agent_base::product::Product;
-    use agent_store::{archive::Meta, state::State};
-
-    use super::*;
-    use crate::cli::tests::run_with;
-
-    fn snapshot(index: u64) -> Vec<u8> {
-        let (meta, mut bytes) = (Meta { version: 1, index, ..Meta::default() }, Vec::new());
-        archive::write(meta, 1, |out| State::default().write_consul(index, out), &mut bytes).unwrap();
-        bytes
-    }
-
-    /// The clock goes back as the index grows.
-    fn add(folder: &Path, index: u64) -> Saved {
-        store(folder, &snapshot(index), SystemTime::UNIX_EPOCH + Duration::from_secs(1000 - index), 2).unwrap()
-    }
-
-    fn numbers(folder: &Path) -> Vec<u32> {
-        list(folder, ".snap").unwrap().into_iter().map(|(number, _)| number).collect()
-    }
-
-    #[test]
-    fn the_last_ones_stay_whatever_the_clock_says() {
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path();
-        let (own, draft) = (folder.join("lictor-1-mine.snap"), folder.join("lictor-000001-19700101T000000Z.snap.new"));
-        fs::write(&own, snapshot(1)).unwrap();
-        fs::write(&draft, "half").unwrap();
-        let saved = [10, 20, 20, 40].map(|index| add(folder, index));
-        assert_eq!(numbers(folder), [4, 3]);
-        assert_eq!(saved[3].path, folder.join("lictor-000004-19700101T001600Z.snap"));
-        assert!(saved.iter().all(|saved| saved.warnings.is_empty()), "{saved:?}");
-        assert!(own.exists());
-        assert!(!draft.exists());
-    }
-
-    #[test]
-    fn a_backup_is_due_after_the_limit_and_after_a_wrong_clock() {
-        let folder = tempfile::tempdir().unwrap();
-        let (day, hour) = (Duration::from_secs(86_400), Duration::from_secs(3600));
-        assert_eq!(younger_than(folder.path(), day, SystemTime::now()), Ok(None));
-        let [_, newest] = [10, 20].map(|index| add(folder.path(), index).path);
-        let now = SystemTime::now();
-        assert_eq!(younger_than(folder.path(), day, now + hour), Ok(Some(newest)));
-        assert_eq!(younger_than(folder.path(), day, now + day + hour), Ok(None));
-        assert_eq!(younger_than(folder.path(), day, now - hour), Ok(None));
-    }
-
-    #[test]
-    fn damaged_snapshots_replace_no_intact_one() {
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path();
-        let [_, second] = [10, 20].map(|index| add(folder, index));
-        let whole = snapshot(30);
-        let cut = &whole[..whole.len() / 2];
-        assert!(store(folder, cut, SystemTime::now(), 1).unwrap_err().starts_with("Error verifying snapshot"));
-        assert_eq!(numbers(folder), [2, 1]);
-
-        fs::write(second.path, cut).unwrap();
-        assert!(add(folder, 30).warnings[0].contains("is damaged"));
-        assert_eq!(numbers(folder), [3, 2, 1]);
-        add(folder, 40);
-        assert_eq!(numbers(folder), [4, 3]);
-    }
-
-    #[test]
-    fn a_cluster_that_has_lost_its_data_replaces_no_snapshot() {
-        let folder = tempfile::tempdir().unwrap();
-        let [.., last] = [500, 600, 5, 6, 7].map(|index| add(folder.path(), index));
-        assert_eq!(numbers(folder.path()), [5, 4, 2, 1]);
-        assert_eq!(last.warnings.len(), 2);
-    }
-
-    #[test]
-    fn a_failure_names_its_cause_and_deletes_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        let [_, _] = [10, 20].map(|index| add(folder.path(), index));
-        let path = folder.path().to_str().unwrap();
-        let no_agent = format!("-http-addr=unix://{path}/none");
-        for (keep, why) in [("-keep=0", "-keep must be at least 1"), ("-keep=1", "Error saving snapshot: ")] {
-            let ran = run_with(Product::Lictor, &["snapshot", "backup", &no_agent, keep, path], &[], "");
-            assert_eq!(ran.code, 1);
-            assert!(ran.err.starts_with(why), "{}", ran.err);
-        }
-        assert_eq!(numbers(folder.path()), [2, 1]);
-        let missing = store(&folder.path().join("none"), &snapshot(30), SystemTime::now(), 1);
-        assert!(missing.unwrap_err().starts_with("Error reading "));
-    }
 }

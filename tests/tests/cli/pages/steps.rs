@@ -90,6 +90,7 @@ const BACKUPS: Part = Part {
         ),
         ("lictor acl policy create", Runs(ONE)),
         ("install", Runs(ONE)),
+        ("echo REPORT", Runs(ONE)),
         ("lictor acl token create", Runs(ONE)),
         ("systemctl start", Skips(SYSTEMD)),
         ("", Instead(ONE, BACKUP_UNIT)),
@@ -144,8 +145,8 @@ const BACKUPS: Part = Part {
         ("", Instead(ONE, "lictor force-leave oven")),
         ("", ShowsInstead("server-1", "lictor status", "No check fails.")),
         // A board is added, and a restore loses it.
-        ("", Instead(ONE, "mkdir -p boards cluster/boards.d && lictor snapshot save before.snap")),
-        ("", Instead(ONE, "lictor device provision -cluster=cluster -out=boards/pump.img pump")),
+        ("", Instead(ONE, "mkdir -p cluster/boards.d && lictor snapshot save before.snap")),
+        ("", Instead(ONE, "lictor device provision -cluster=cluster -out=cluster/boards.d/pump.img pump")),
         ("", Instead(ONE, "lictor snapshot restore before.snap")),
         ("lictor device restore", Shows("server-1", "Boards restored: 1")),
         ("lictor snapshot save", Shows("server-1", "Saved and verified snapshot")),
@@ -340,6 +341,8 @@ pub const PARTS: &[Part] = &[
             ("", ShowsInstead("server-1", "curl -s 10.0.0.1:8500/v1/catalog/nodes", "need a token")),
             ("lictor.example.com {", Skips("the test `ui_phone` runs Caddy with it")),
             ("curl https://", Skips("the test `ui_phone` sends it")),
+            ("curl -H", Skips("the test `first_year` sends it through nginx")),
+            ("", Instead(ONE, "curl -s -H 'Host: 10.0.0.1' 127.0.0.1:8500/v1/catalog/nodes | grep 'need a token'")),
         ],
     },
     Part {

@@ -14,7 +14,7 @@ use crate::cli::{
 };
 
 /// Returns the kind of a row of `/v1/catalog/nodes`. It has no services, so a server counts as a client.
-pub(super) fn kind_of(row: &Value) -> NodeKind {
+pub(in crate::cli) fn kind_of(row: &Value) -> NodeKind {
     NodeKind::of(&(&NodeInfo::deserialize(row).unwrap_or_default()).into())
 }
 

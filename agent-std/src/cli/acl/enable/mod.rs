@@ -10,7 +10,7 @@
 //!
 //! The machines of `cluster create` have the settings of the last step from the start. They only need their tokens.
 
-mod boards;
+pub(in crate::cli) mod boards;
 mod mesh;
 mod place;
 mod refusals;

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use agent_base::text::io_error_text;
+use agent_base::{bind, text::io_error_text};
 use agent_embedded::provision::Settings;
 use serde::{Deserialize, Serialize};
 
@@ -107,14 +107,25 @@ impl Emulator {
         locked.map_err(|error| format!("Error locking {}: {}", boards.display(), io_error_text(&error)))
     }
 
-    /// Returns the address that the board has, or else one that no program uses, and no board that is switched off.
+    /// Checks that this machine still has the address in the settings of the board `name`.
+    ///
+    /// # Errors
+    /// The text says how the board gets another one.
+    pub fn check_address(&self, name: &str) -> Result<(), String> {
+        match address_in(&self.folder).map(|address| *address.ip()) {
+            Some(ip) if bind::is_missing(ip.into()) => Err(format!(
+                "{name} has the address {ip} in its settings, which this machine does not have. If the server has moved, repeat \
+                 the command that added the board, with -keep-token"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the agent's address with the board's port, or else with one that no program uses, and no board that is switched off.
     ///
     /// # Errors
     /// The agent runs on another machine, or does not answer.
     pub fn free_address(&self, client: &Client) -> Result<SocketAddrV4, String> {
-        if let Some(own) = address_in(&self.folder) {
-            return Ok(own);
-        }
         let agent = client.read("/v1/agent/self", &[]).map_err(|error| format!("Error querying the agent: {error}"))?;
         let ip = match text(&agent["Member"], "Addr").parse() {
             // To the board, 127.0.0.1 would be itself.
@@ -123,6 +134,10 @@ impl Emulator {
             _ => return Err("Boards need a server with an IPv4 address".to_owned()),
         };
         UdpSocket::bind((ip, 0)).map_err(|_| format!("Emulated boards need the address {ip} on this machine"))?;
+        // The server may have moved since the board got its port.
+        if let Some(own) = address_in(&self.folder) {
+            return Ok(SocketAddrV4::new(ip, own.port()));
+        }
         let boards = self.folder.parent().and_then(|boards| fs::read_dir(boards).ok()).into_iter().flatten().flatten();
         let mut taken: Vec<u16> = boards.filter_map(|board| Some(address_in(&board.path())?.port())).collect();
         taken

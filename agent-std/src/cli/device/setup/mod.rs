@@ -17,6 +17,7 @@ use std::{
 };
 
 use agent_base::text::io_error_text;
+use agent_embedded::provision::Settings;
 use clap::{ArgMatches, Command};
 
 use self::{emulated::Emulator, hardware::Hardware, joining::Waiter, model::Model};
@@ -267,7 +268,14 @@ impl<'a> Job<'a> {
 
     /// Starts an emulated board again, unless it runs.
     fn power_on(&self, context: &mut Context<'_>, name: &str, interrupt: &Interrupt) -> Result<(), String> {
+        let image = image_of(&self.cluster, name).unwrap_or_default();
+        let own_name = Settings::decode(&image).map_or(name, |settings| settings.node_name);
+        if own_name != name {
+            context.complain(&format!("{name} is your board {own_name}, because letter case does not count in names"));
+        }
+        let name = own_name;
         let emulator = Emulator::new(&self.cluster, name);
+        emulator.check_address(name)?;
         let mut waiter = Waiter::new(&self.client, name, self.timeout, interrupt)?;
         if emulator.is_running() {
             waiter.accept_present_start();
@@ -328,6 +336,12 @@ impl<'a> Job<'a> {
         let names: Vec<&str> = http.get_arguments().map(|flag| flag.get_id().as_str()).collect();
         [nested::pass_on(self.matches, &names), vec![format!("-cluster={}", self.cluster.display())]].concat()
     }
+}
+
+/// Returns the settings of a board that this command has added.
+pub(in crate::cli) fn image_of(cluster: &Path, name: &str) -> Option<Vec<u8>> {
+    check_name(name).ok()?;
+    fs::read(folder::board(cluster, name).join(IMAGE)).ok()
 }
 
 /// Stops the emulator of a board that was removed, and deletes its files.

@@ -1,0 +1,142 @@
+//! Finds the user's server, or decides where a new one goes. It refuses whatever would disturb another agent.
+
+use std::{fs, net::IpAddr, path::Path};
+
+use agent_base::os;
+use agent_config::load::Format;
+
+use super::{
+    FILE, address, control, has_backups,
+    home::Home,
+    install, restore_command,
+    server::{NAME, Runner, Server},
+};
+use crate::cli::{
+    cluster::{
+        self,
+        folder::{self, Config},
+    },
+    context::Context,
+    device::ask,
+    tls,
+};
+
+/// The other config directory of the package's service.
+pub(super) const CONSUL_CONFIG: &str = "/etc/consul.d";
+/// The longest path of a Unix socket on Linux and macOS, in bytes.
+const LONGEST_SOCKET: usize = 103;
+
+/// Returns the server of `home`, which may be a new one.
+///
+/// # Errors
+/// The text says why the command cannot go on. Nothing was changed then.
+pub(super) fn server(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<Server, String> {
+    match Server::load(home.clone())? {
+        Some(server) => check_known(context, server),
+        None => plan(context, home, bind),
+    }
+}
+
+/// Checks that a new server disturbs nothing, and only then writes its record.
+fn plan(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<Server, String> {
+    let runner = if os::is_root() && control::has_service() { Runner::Systemd } else { Runner::User };
+    // The user may have put a copy of the cluster directory back.
+    let restored = master_config(&home)?;
+    let own = match restored.as_ref().and_then(|config| config.address).or(bind) {
+        Some(address) => address,
+        None => address::choose(context)?,
+    };
+    let server = Server::new(home, runner, own);
+    let address = bind.unwrap_or(own);
+    address::check_own(address).map_err(|why| match bind {
+        Some(_) => why,
+        None => address::how_to_follow(context, &server, "setup"),
+    })?;
+    if restored.is_none() {
+        tls::check_clock()?;
+    }
+    if restored
+        .as_ref()
+        .is_some_and(|config| config.values["data_dir"].as_str().map(Path::new) != Some(&server.data_dir()))
+    {
+        return Err(format!(
+            "The server in {} had other directories. Set it up as before: with or without sudo, and as the same user",
+            server.home.cluster().display()
+        ));
+    }
+    check_unused(context, &server, restored.is_some())?;
+    address::check_ports(address)?;
+    let socket = server.socket().display().to_string();
+    if socket.len() > LONGEST_SOCKET || socket.contains(char::is_whitespace) {
+        return Err(format!(
+            "{socket} cannot be a socket: it is too long, or has a space. Set XDG_DATA_HOME to another directory"
+        ));
+    }
+    if runner == Runner::User && control::has_service() && context.terminal.can_ask {
+        let command = context.product.command();
+        context.complain("Without sudo, the server runs as a process of your own, and does not start at boot.");
+        if !ask::confirm(context, "Continue without sudo?")? {
+            return Err(format!("Nothing was changed. Run `sudo {command} setup`"));
+        }
+    }
+    if restored.is_none() && has_backups(&server) {
+        let command = restore_command(context, &server);
+        context.complain(&format!(
+            "Warning: this machine has backups of an earlier cluster. `{command}` brings that back."
+        ));
+        if context.terminal.can_ask
+            && !ask::confirm(context, "Create a new cluster, whose backups replace them in time?")?
+        {
+            return Err("Nothing was changed".to_owned());
+        }
+    }
+    Home::create(&server.home.path)?;
+    server.save()?;
+    Ok(server)
+}
+
+/// Returns the settings of the server in the cluster directory, if `setup` has written them.
+pub(super) fn master_config(home: &Home) -> Result<Option<Config>, String> {
+    let configs = folder::configs(&home.cluster())?;
+    Ok(configs.into_iter().find(|config| config.name == NAME && config.path.with_file_name(FILE).exists()))
+}
+
+/// Refuses the places of another agent, which may only be stopped.
+pub(super) fn check_unused(context: &Context<'_>, server: &Server, is_restored: bool) -> Result<(), String> {
+    let entries = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut config_dirs = vec![server.config_dir()];
+    if server.record.runner == Runner::Systemd {
+        config_dirs.push(CONSUL_CONFIG.into());
+    }
+    let config = config_dirs.iter().flat_map(|folder| entries(folder)).find(|file| Format::of(file).is_some());
+    let cluster = entries(&server.home.cluster()).next().filter(|_| !is_restored);
+    let found = config.or_else(|| entries(&server.data_dir()).next()).or(cluster);
+    match found {
+        None => Ok(()),
+        Some(_) if server.config_dir().join(FILE).exists() => Err(format!(
+            "This machine already has the files of an agent from `setup`, so nothing was changed. Run this command as the user \
+             who has set it up. If that user's files are lost, `{}` puts them back, and keeps the server's data",
+            restore_command(context, server)
+        )),
+        Some(path) => Err(format!(
+            "This machine already has the files of an agent, such as {}, so nothing was changed. If you no longer need \
+             that agent, stop it, and move its config files and its data away",
+            path.display()
+        )),
+    }
+}
+
+/// Checks that the command can be repeated for this server.
+fn check_known(context: &Context<'_>, server: Server) -> Result<Server, String> {
+    server.check_rights(context, "setup")?;
+    // Another user may have set up the service since this one's was purged.
+    let authority = |folder: &Path| fs::read(folder.join(cluster::AUTHORITY)).ok();
+    let is_foreign = authority(&server.config_dir()).is_some()
+        && authority(&server.config_dir()) != authority(&server.master_dir())
+        && !install::is_as_installed(&server, cluster::AUTHORITY);
+    if is_foreign {
+        let path = server.config_dir();
+        return Err(format!("{} belongs to another cluster, so nothing was changed", path.display()));
+    }
+    Ok(server)
+}

@@ -1,0 +1,297 @@
+//! `setup -restore`: puts back what the server has lost. Files that exist stay, and so does the data of a cluster that has
+//! any. So the command can be repeated, and also repairs a home directory beside a running server.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+
+use agent_base::{os, text::io_error_text, whole_file};
+use rustls_pki_types::{CertificateDer, pem::PemObject as _};
+
+use super::{
+    address,
+    backups::TOKEN as BACKUP_TOKEN,
+    control, first_token,
+    home::Home,
+    install, plan,
+    saved_files::{SavedFile, SavedFiles},
+    secrets,
+    server::{Runner, Server},
+};
+use crate::cli::{
+    cluster::{
+        AUTHORITY,
+        folder::{self, GOSSIP_KEY, MANAGEMENT},
+    },
+    context::{Context, Outcome},
+    snapshot::{self, backup},
+};
+
+/// A backup that was verified.
+pub(super) struct Backup {
+    snapshot: PathBuf,
+    /// `None` for a snapshot of 0.3.0, or of `snapshot save`.
+    files: Option<SavedFiles>,
+}
+
+impl Backup {
+    /// Opens a snapshot, or the newest intact backup in a directory.
+    ///
+    /// # Errors
+    /// There is none, or it is damaged.
+    pub fn open(context: &mut Context<'_>, path: &Path) -> Result<Self, String> {
+        if !path.is_dir() {
+            return Backup::verify(path)
+                .map_err(|why| format!("{why}. -restore takes a directory of backups, or a .snap file"));
+        }
+        for snapshot in backup::snapshots(path)? {
+            match Backup::verify(&snapshot) {
+                Ok(backup) => return Ok(backup),
+                Err(why) => context.complain(&format!("Warning: a backup is skipped. {why}")),
+            }
+        }
+        Err(format!("{} has no intact backup with a name such as lictor-NUMBER-TIME.snap", path.display()))
+    }
+
+    fn verify(snapshot: &Path) -> Result<Self, String> {
+        backup::verify(snapshot)?.map_err(|error| format!("Error in {}: {error}", snapshot.display()))?;
+        Ok(Backup { snapshot: snapshot.to_owned(), files: SavedFiles::of_snapshot(snapshot)? })
+    }
+
+    /// Returns the server, after its missing files are back.
+    ///
+    /// # Errors
+    /// The backup does not fit this machine, or a file cannot be written.
+    pub fn put_files_back(
+        &self,
+        context: &mut Context<'_>,
+        home: Home,
+        bind: Option<IpAddr>,
+    ) -> Result<Server, String> {
+        let Some(saved) = &self.files else {
+            if folder::configs(&home.cluster())?.is_empty() {
+                return Err(format!(
+                    "{} is missing, as in backups of 0.3.0. Copy it there, or put your copy of the directory `cluster` into {}, \
+                     and repeat this command",
+                    SavedFiles::beside(&self.snapshot).display(),
+                    home.path.display()
+                ));
+            }
+            return plan::server(context, home, bind);
+        };
+        let (mut server, is_known) = match Server::load(home.clone())? {
+            Some(server) => (server, true),
+            None => (Server { home, record: saved.manifest.setup.clone() }, false),
+        };
+        check_runner(context, &server, saved)?;
+        let files = saved.by_target(&server)?;
+        let is_here = is_here(context, &server, &files)?;
+        let address = bind.unwrap_or(server.record.address);
+        address::check_own(address).map_err(|why| match bind {
+            Some(_) => why,
+            None => address::how_to_follow(context, &server, &format!("setup -restore={}", self.snapshot.display())),
+        })?;
+        if !is_known && !is_here {
+            plan::check_unused(context, &server, false)?;
+            address::check_ports(address)?;
+        }
+        Home::create(&server.home.path)?;
+        server.save()?;
+        for (path, outcome) in write_missing(&mut server, &files)? {
+            if is_here {
+                context.say(&format!("{} {outcome}.", path.display()));
+            }
+        }
+        Ok(server)
+    }
+
+    /// Restores the snapshot if the running server has lost its data.
+    ///
+    /// # Errors
+    /// The server refuses it, or a file cannot be written.
+    pub fn put_data_back(&self, context: &mut Context<'_>, server: &mut Server) -> Outcome {
+        let (command, path) = (server.command(context), self.snapshot.display());
+        let files = self.files.as_ref().map(|saved| saved.by_target(server)).transpose()?.unwrap_or_default();
+        take_valid_tokens(context, server, &files)?;
+        let backup_token = server.home.cluster().join(BACKUP_TOKEN);
+        if backup_token.exists() && !first_token::is_unknown(context, server, &backup_token)? {
+            // This fails if the token is only not unknown because there is no leader.
+            super::enable_acls(context, server)?;
+            context.say(&format!(
+                "The cluster has its data, and keeps it. To replace it, run `{command} snapshot restore {path}`.\n"
+            ));
+            return Ok(());
+        }
+        let [keyring, _] = secrets::keyrings(server);
+        if let Some(key) = files.get(&keyring).and_then(|file| secrets::primary_key(&file.bytes))
+            && !secrets::is_replaced(server, GOSSIP_KEY, &key)?
+        {
+            secrets::set_gossip_key(server, &key)?;
+        }
+        secrets::reset_keyrings(server)?;
+        first_token::start(context, server)?;
+        self.continue_numbers(server)?;
+        snapshot::restore_for_setup(context, server, &self.snapshot)?;
+        take_valid_tokens(context, server, &files)?;
+        context.say(&format!(
+            "The server is as in {path}. Later changes are lost, and tokens deleted since then are valid again."
+        ));
+        self.name_losses(context, server);
+        Ok(())
+    }
+
+    /// Copies the backup to the server's own. Later ones then get higher numbers than the user's old copies.
+    fn continue_numbers(&self, server: &Server) -> Result<(), String> {
+        Home::create(&server.backup_dir())?;
+        for from in [SavedFiles::beside(&self.snapshot), self.snapshot.clone()] {
+            let to = server.backup_dir().join(from.file_name().unwrap_or_default());
+            if from.exists() && !to.exists() {
+                fs::read(&from)
+                    .and_then(|bytes| whole_file::write(&to, &bytes))
+                    .map_err(|error| failed(&to, &error))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn name_losses(&self, context: &mut Context<'_>, server: &Server) {
+        context.say("Not restored:");
+        match &self.files {
+            Some(SavedFiles { manifest, .. }) => {
+                manifest.unsaved.iter().for_each(|what| context.say(&format!("- {what}")));
+                manifest.of_others.iter().for_each(|path| context.say(&format!("- {}", path.display())));
+            }
+            None => context.say(&format!(
+                "- files that were only in {}, such as ui.hcl, and a gossip key that is not in the cluster directory",
+                server.config_dir().display()
+            )),
+        }
+        context.say(
+            "- other programs, and your files in other directories, such as scripts of checks and keys for OTA updates",
+        );
+        context.say(&format!("Emulated boards start with `{} device setup NAME`.\n", context.product.command()));
+    }
+}
+
+/// The config files have absolute paths, so the server must run as it did.
+fn check_runner(context: &Context<'_>, server: &Server, saved: &SavedFiles) -> Result<(), String> {
+    let (runner, home) = (saved.manifest.setup.runner, &saved.manifest.home);
+    if server.record.runner != runner {
+        return Err(other_cluster(context, server));
+    }
+    match runner {
+        Runner::Systemd if !control::has_service() => {
+            Err("The server of this backup was a system service. Restore it on a machine with systemd and the package"
+                .into())
+        }
+        Runner::Systemd => server.check_rights(context, "setup -restore=…"),
+        Runner::User if *home != server.home.path => Err(format!(
+            "The server of this backup had its files in {}. Restore it as a user with that home directory, or with \
+             XDG_DATA_HOME={}",
+            home.display(),
+            home.parent().unwrap_or(home).display()
+        )),
+        Runner::User => Ok(()),
+    }
+}
+
+/// Whether this machine still has files of the backup's cluster. Those of another cluster are an error.
+fn is_here(context: &Context<'_>, server: &Server, files: &BTreeMap<PathBuf, &SavedFile>) -> Result<bool, String> {
+    let certificate = |bytes: &[u8]| CertificateDer::from_pem_slice(bytes).ok();
+    let saved = files.get(&server.master_dir().join(AUTHORITY)).and_then(|file| certificate(&file.bytes));
+    let saved = saved.ok_or("This backup lacks the cluster directory. Name the .snap file of an older one")?;
+    let folders = [server.master_dir(), server.config_dir()];
+    let present: Vec<_> =
+        folders.iter().filter_map(|folder| certificate(&fs::read(folder.join(AUTHORITY)).ok()?)).collect();
+    if present.iter().any(|present| *present != saved && !agent_rpc::tls::is_same_authority(present, &saved)) {
+        return Err(other_cluster(context, server));
+    }
+    Ok(!present.is_empty())
+}
+
+fn other_cluster(context: &Context<'_>, server: &Server) -> String {
+    let places = match server.record.runner {
+        Runner::Systemd => ", and the files in /etc/lictor, /var/lib/lictor and /var/lib/lictor-backup",
+        Runner::User => "",
+    };
+    format!(
+        "This machine has another cluster than the backup, so nothing was changed. If you have created that by mistake, run \
+         `{} setup -stop`, and move these away: {}{places}",
+        server.command(context),
+        server.home.path.display()
+    )
+}
+
+/// Writes the files that do not exist. Returns what has become of those that are not as in the backup.
+fn write_missing<'a>(
+    server: &mut Server,
+    files: &'a BTreeMap<PathBuf, &SavedFile>,
+) -> Result<Vec<(&'a Path, &'static str)>, String> {
+    let data_dir = server.data_dir();
+    if files.keys().any(|path| !path.exists()) {
+        control::pause(server)?;
+    }
+    let mut outcomes = Vec::new();
+    for (path, file) in files {
+        if !path.exists() {
+            write(server, path, file)?;
+            outcomes.push((path.as_path(), "is back"));
+        } else if !path.starts_with(&data_dir) && fs::read(path).is_ok_and(|present| present != file.bytes) {
+            outcomes.push((path, "differs from the backup, and stays"));
+        }
+    }
+    // If root has created the directory itself, systemd gives it to the agent.
+    os::hand_over(&data_dir).map_err(|error| failed(&data_dir, &error))?;
+    if server.record.runner == Runner::Systemd {
+        control::systemctl(&["daemon-reload"])?;
+    }
+    server.save()?;
+    Ok(outcomes)
+}
+
+fn write(server: &Server, path: &Path, file: &SavedFile) -> Result<(), String> {
+    let folder = path.parent().unwrap_or(path);
+    // The agent must not make root write other files for it.
+    let is_agents_link =
+        |part: &&Path| part.is_symlink() && part.parent().is_some_and(|it| it.starts_with(server.data_dir()));
+    if let Some(link) = path.ancestors().find(is_agents_link) {
+        return Err(format!("{} is a link. Remove it, and repeat this command", link.display()));
+    }
+    install::delete(&path.with_added_extension("new"))?;
+    Home::create(folder)?;
+    let written = whole_file::write(path, &file.bytes).and_then(|()| os::set_mode(path, file.mode));
+    written.map_err(|error| failed(path, &error))?;
+    if path.starts_with(plan::CONSUL_CONFIG) {
+        control::let_agent_read(path, Path::new(plan::CONSUL_CONFIG))?;
+    }
+    Ok(())
+}
+
+/// Replaces the tokens in an outdated copy of the cluster directory, if the cluster only knows those of the backup.
+fn take_valid_tokens(
+    context: &Context<'_>,
+    server: &Server,
+    files: &BTreeMap<PathBuf, &SavedFile>,
+) -> Result<(), String> {
+    for name in [MANAGEMENT, BACKUP_TOKEN] {
+        let path = server.home.cluster().join(name);
+        let Some(saved) = files.get(&path).map(|file| String::from_utf8_lossy(&file.bytes)) else { continue };
+        if first_token::is_unknown(context, server, &path)?
+            && server.connect(context, &path)?.token_of(saved.trim()).is_ok()
+        {
+            if secrets::is_replaced(server, name, saved.trim())? {
+                snapshot::own_server::replace_token(context, server, saved.trim())?;
+            } else {
+                folder::write(&path, &saved)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn failed(path: &Path, error: &io::Error) -> String {
+    format!("Error writing {}: {}", path.display(), io_error_text(error))
+}
