@@ -30,7 +30,7 @@ pub fn finding(node: &str, value: &[u8], now: UnixTime) -> Option<Finding> {
             format!("the last backup has failed: {}", one_line(&String::from_iter(error.chars().take(LONGEST_ERROR))))
         }
         Ok(Report { time, .. }) if now.since(time) > OVERDUE => format!(
-            "there was no backup since {}. Repeat `lictor setup` there, or check lictor-backup.timer. If that machine \
+            "there was no backup since {}, unless the clock was wrong. Repeat `lictor setup` there, or check lictor-backup.timer. If that machine \
              should take no more backups, delete the key {KEYS}{node}",
             GoTime::from_unix(Duration::from_secs(time.0 / 1000))
         ),
@@ -55,7 +55,7 @@ mod tests {
             finding("pi", value.as_bytes(), now).map(|finding| finding.text)
         };
         assert_eq!(after(SAVED, 12), None);
-        assert!(after(SAVED, 14).unwrap().starts_with("there was no backup since 2027-01-15T08:00:00Z."));
+        assert!(after(SAVED, 14).unwrap().starts_with("there was no backup since 2027-01-15T08:00:00Z,"));
         assert_eq!(after(FAILED, 0).unwrap(), "the last backup has failed: no space");
         assert!(after("", 0).unwrap().contains("unknown"));
     }

@@ -133,6 +133,10 @@ impl Client {
             }
             endpoint => endpoint,
         };
+        if let Some(server) = &own {
+            // The user changes the management token by editing its file. `setup` reports an error here.
+            let _ = super::setup::secrets::remember(server);
+        }
         let token = match (token(context, matches)?, own.map(|server| server.management_token())) {
             // The file is missing until `setup` has finished.
             (None, Some(file)) if file.exists() => Some(read_token(&file.display().to_string())?),

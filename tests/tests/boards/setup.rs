@@ -173,7 +173,7 @@ fn another_agent_is_never_overwritten() {
 }
 
 #[test]
-fn notify_setup_changes_nothing_if_it_is_interrupted_and_recognises_ntfy() {
+fn notify_setup_can_be_interrupted_recognises_ntfy_and_outlasts_a_repair() {
     on_a_machine(&[
         run("lictor setup"),
         run(HANG_UP_DURING_TEST_MESSAGE),
@@ -181,6 +181,14 @@ fn notify_setup_changes_nothing_if_it_is_interrupted_and_recognises_ntfy() {
         StartsInstead(ONE, OWN_NTFY),
         ShowsInstead("server-1", "lictor notify setup http://127.0.0.1:9001/home", "Alerts are on"),
         run("grep '^TEST' message && grep 'format = .text.' $OWN/config/alerts.hcl"),
+        // No backup has the alerts or this key yet, and a revoked token does not mean that the data is lost.
+        run("lictor kv put colour blue && cat $OWN/cluster/backup-token > revoked"),
+        run(
+            "lictor acl token delete -id=$(lictor acl token read -self -token-file=revoked | sed -n 's/^AccessorID: *//p')",
+        ),
+        run("rm -r $OWN/cluster && lictor setup -restore=$OWN/backups && lictor kv get colour && lictor notify test"),
+        run("fails 403 lictor snapshot save -token-file=revoked /dev/null"),
+        run(": > $OWN/cluster/server-1/acl.hcl && fails 'missing or empty' lictor setup"),
     ]);
 }
 
@@ -194,7 +202,9 @@ fn a_snapshot_and_a_copy_of_the_cluster_directory_restore_a_machine_that_no_othe
         run("fails 'setup -restore=/var/lib/lictor-backup' sudo lictor setup"),
         run("fails 'no longer allowed' as other lictor acl bootstrap"),
         run("sudo lictor snapshot restore s.snap && sudo lictor setup && test $(lictor kv get colour) = blue"),
-        // Both secrets change after the last backup. systemd then starts the server without its data.
+        // Both secrets change before and after the last backup. systemd then starts the server without its data.
+        run(CHANGE_SECRETS),
+        run("sudo systemctl start lictor-backup"),
         run(CHANGE_SECRETS),
         run("sudo lictor setup -stop && rm -r /var/lib/lictor && sudo systemctl enable --now lictor"),
         run("fails 'probably lost its data' sudo lictor setup && fails 'probably lost its data' sudo lictor setup"),
@@ -221,7 +231,9 @@ fn one_backup_restores_everything_and_a_failed_one_is_a_problem() {
             "lictor setup -restore=copy >said 2>&1 && grep 'a backup is skipped' said && ls $OWN/backups/lictor-000003-*",
         ),
         run(HAS_NEW_SECRETS),
-        run("lictor services deregister -id=web && fails 'no service with the ID web' lictor services deregister -id=web"),
+        run(
+            "lictor services deregister -id=web && fails 'no service with the ID web' lictor services deregister -id=web",
+        ),
         run("curl -s -H 'Host: lictor.lan' 127.0.0.1:8500/v1/catalog/nodes | grep 'need a token'"),
     ]);
 }

@@ -8,13 +8,15 @@ use serde_json::{Value, json};
 
 use super::{
     control::{self, systemctl},
+    first_token,
     home::Home,
     install,
     saved_files::SavedFiles,
+    secrets,
     server::{NAME, Runner, Server},
 };
 use crate::cli::{
-    client::{ClientError, text},
+    client::{Client, ClientError, text},
     cluster::folder,
     context::Context,
     input::credentials,
@@ -22,10 +24,12 @@ use crate::cli::{
     snapshot::backup,
 };
 
-/// The name of the policy.
-const POLICY: &str = "lictor-backup";
+/// The name of the policy, and of the service in [`FORMER_CHECK`].
+pub(in crate::cli) const POLICY: &str = "lictor-backup";
+/// The description of the token.
+const DESCRIPTION: &str = "backups";
 /// The file with their token, in the cluster directory.
-pub(in crate::cli) const TOKEN: &str = "backup-token";
+pub(super) const TOKEN: &str = "backup-token";
 /// The config file with which a server of 0.3.0 took backups itself, as a check.
 const FORMER_CHECK: &str = "backup.hcl";
 /// The environment of `lictor-backup.service`.
@@ -40,6 +44,21 @@ pub(super) fn remove_former_check(server: &Server) -> Result<(), String> {
         install::delete(&server.master_dir().join(FORMER_CHECK))?;
     }
     Ok(())
+}
+
+/// Whether the cluster has the policy or the token of its backups. One that has lost its data has neither.
+///
+/// # Errors
+/// The policies cannot be read.
+pub(super) fn are_known(context: &Context<'_>, server: &Server) -> Result<bool, String> {
+    let client = server.connect(context, &server.management_token())?;
+    let policy = policy_id(&client).map_err(|error| format!("Error reading the policies: {error}"))?;
+    Ok(policy.is_some() || secrets::current(server, TOKEN).is_some_and(|secret| client.token_of(&secret).is_ok()))
+}
+
+fn policy_id(client: &Client) -> Result<Option<String>, ClientError> {
+    let policies: Vec<Value> = client.list("/v1/acl/policies", &[])?;
+    Ok(policies.iter().find(|policy| policy["Name"] == POLICY).map(|policy| text(policy, "ID").to_owned()))
 }
 
 /// Takes a backup, and makes sure that more will follow, even if this one fails.
@@ -71,21 +90,38 @@ fn token(context: &Context<'_>, server: &Server) -> Result<String, String> {
     let failed = |error: ClientError| format!("Error creating the backups' token: {error}");
     let client = server.connect(context, &server.management_token())?;
     let rules = format!("snapshot = \"read\"\nkey \"{KEYS}{NAME}\" {{ policy = \"write\" }}\n");
-    let policies: Vec<Value> = client.list("/v1/acl/policies", &[]).map_err(failed)?;
-    let path = match policies.iter().find(|policy| policy["Name"] == POLICY) {
-        Some(policy) => format!("/v1/acl/policy/{}", text(policy, "ID")),
+    let path = match policy_id(&client).map_err(failed)? {
+        Some(id) => format!("/v1/acl/policy/{id}"),
         None => "/v1/acl/policy".to_owned(),
     };
     client
         .put_object(&path, &json!({ "Name": POLICY, "Description": "Saves snapshots", "Rules": rules }))
         .map_err(failed)?;
-    // The file comes last: with a token that the cluster does not know, it means that the server has lost its data.
-    folder::secret(&server.home.cluster().join(TOKEN), || {
+    let file = server.home.cluster().join(TOKEN);
+    if file.exists() && first_token::is_unknown(context, server, &file)? {
+        // It was revoked.
+        install::delete(&file)?;
+    }
+    let secret = folder::secret(&file, || {
         let secret = uuid();
-        let token = json!({ "SecretID": secret, "Description": "backups", "Policies": [{ "Name": POLICY }] });
+        let token = json!({ "SecretID": secret, "Description": DESCRIPTION, "Policies": [{ "Name": POLICY }] });
         client.put_object("/v1/acl/token", &token).map_err(failed)?;
         Ok(secret)
-    })
+    })?;
+    revoke_others(&client, &secret).map_err(failed)?;
+    Ok(secret)
+}
+
+/// Deletes the tokens that this command has created earlier, which a restore may have brought back. They can read all secrets.
+fn revoke_others(client: &Client, secret: &str) -> Result<(), ClientError> {
+    let own = client.token_of(secret)?;
+    let Some(policy) = policy_id(client)? else { return Ok(()) };
+    for token in client.list::<Value>("/v1/acl/tokens", &[("policy", &policy)])? {
+        if token["Description"] == DESCRIPTION && token["AccessorID"] != own["AccessorID"] {
+            client.delete(&format!("/v1/acl/token/{}", text(&token, "AccessorID")), &[])?;
+        }
+    }
+    Ok(())
 }
 
 fn with_timer(context: &Context<'_>, server: &Server, secret: &str) -> Result<(), String> {

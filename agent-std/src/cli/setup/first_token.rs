@@ -60,7 +60,7 @@ pub(super) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bo
 ///
 /// # Errors
 /// The file cannot be read.
-pub(super) fn is_unknown(context: &Context<'_>, server: &Server, token: &Path) -> Result<bool, String> {
+pub(in crate::cli) fn is_unknown(context: &Context<'_>, server: &Server, token: &Path) -> Result<bool, String> {
     let client = server.connect(context, token)?;
     let deadline = Instant::now() + TIMEOUT;
     loop {

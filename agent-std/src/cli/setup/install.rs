@@ -90,6 +90,11 @@ fn invalid(folder: &Path, why: &str) -> String {
     format!("Error in the config files of {}: {}", folder.display(), why.trim_end())
 }
 
+/// Whether a file is missing, or empty, as a damaged file system leaves it.
+pub(super) fn is_lost(path: &Path) -> bool {
+    !fs::metadata(path).is_ok_and(|file| file.len() > 0)
+}
+
 /// Deletes a file, if it exists.
 ///
 /// # Errors

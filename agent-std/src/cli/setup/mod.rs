@@ -3,9 +3,9 @@
 //! Each step finds out whether it is done, so a repeated command continues an interrupted one.
 
 pub(super) mod address;
-mod backups;
+pub(super) mod backups;
 pub(super) mod control;
-mod first_token;
+pub(super) mod first_token;
 pub(super) mod home;
 pub(super) mod install;
 mod plan;
@@ -15,7 +15,10 @@ pub(super) mod saved_files;
 pub(super) mod secrets;
 pub(super) mod server;
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use agent_base::os;
 use clap::ArgMatches;
@@ -82,7 +85,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if flags::is_on(matches, "stop") {
         return stop(context, &Server::load(home)?.ok_or("You have not set up a server on this machine")?);
     }
-    let backup = flags::value(matches, "restore").map(|path| Backup::open(context, Path::new(path))).transpose()?;
+    let backup =
+        flags::value(matches, "restore").map(|path| Backup::open(context, Path::new(path), &home)).transpose()?;
     let mut server = match &backup {
         Some(backup) => backup.put_files_back(context, home, bind)?,
         None => plan::server(context, home, bind)?,
@@ -97,13 +101,18 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     {
         relocate::write_files(context, &mut server, wanted)?;
     }
-    let was_started = first_token::start(context, &mut server)?;
+    let was_started = first_token::start(context, &mut server).map_err(|why| {
+        let raft = server.data_dir().join("raft");
+        if backup.is_none() || !raft.exists() {
+            return why;
+        }
+        format!("{why}\n\nFiles that exist are not restored. If one is damaged, or {} is, move it away, and repeat this command.", raft.display())
+    })?;
     if let Some(backup) = &backup {
         backup.put_data_back(context, &mut server)?;
     }
     enable_acls(context, &server)?;
-    let backup_token = server.home.cluster().join(BACKUP_TOKEN);
-    if backup_token.exists() && first_token::is_unknown(context, &server, &backup_token)? {
+    if server.home.cluster().join(BACKUP_TOKEN).exists() && !backups::are_known(context, &server)? {
         return Err(how_to_restore(context, &server).into());
     }
     if let Err(why) = follow_secrets(&mut server) {
@@ -120,7 +129,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 
 /// Notes the secrets of a server that has its data. The gossip key may have been rotated from another machine.
 fn follow_secrets(server: &mut Server) -> Result<(), String> {
-    let Some(key) = secrets::live_key(server) else { return secrets::remember(server) };
+    let Some(key) = secrets::live_keys(server).into_iter().next() else { return secrets::remember(server) };
     secrets::set_gossip_key(server, &key)?;
     control::install(server, Some("agent.hcl")).map(drop)
 }
@@ -134,7 +143,7 @@ fn stop(context: &mut Context<'_>, server: &Server) -> Outcome {
 
 fn how_to_restore(context: &Context<'_>, server: &Server) -> String {
     format!(
-        "The cluster does not know the token of its backups, so the server has probably lost its data. Restore your newest \
+        "The cluster knows nothing of its backups, so the server has probably lost its data. Restore your newest \
          backup:\n\n    {}\n\nTo go on with the cluster as it is, delete {} instead.",
         restore_command(context, server),
         server.home.cluster().join(BACKUP_TOKEN).display()
@@ -142,22 +151,25 @@ fn how_to_restore(context: &Context<'_>, server: &Server) -> String {
 }
 
 fn restore_command(context: &Context<'_>, server: &Server) -> String {
-    let folder = if has_backups(server) { server.backup_dir() } else { "DIRECTORY".into() };
+    let folder = if newest_backup(server).is_some() { server.backup_dir() } else { "DIRECTORY".into() };
     format!("{} setup -restore={}", server.command(context), folder.display())
 }
 
-fn has_backups(server: &Server) -> bool {
-    backup::snapshots(&server.backup_dir()).is_ok_and(|all| !all.is_empty())
+fn newest_backup(server: &Server) -> Option<PathBuf> {
+    backup::snapshots(&server.backup_dir()).ok()?.into_iter().next()
 }
 
 /// Creates the cluster directory, if it is missing.
 fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
     let master = server.master_dir();
-    if !master.join("agent.hcl").exists() {
-        if !server.record.installed.is_empty() {
-            let (path, command) = (master.join("agent.hcl"), restore_command(context, server));
-            return Err(format!("{} is missing. `{command}` puts it back from a backup", path.display()));
+    // Without the second file, the server would allow everything.
+    for name in ["agent.hcl", "acl.hcl"] {
+        if server.record.installed.contains_key(name) && install::is_lost(&master.join(name)) {
+            let (path, command) = (master.join(name), restore_command(context, server));
+            return Err(format!("{} is missing or empty. `{command}` puts it back", path.display()));
         }
+    }
+    if !master.join("agent.hcl").exists() {
         let args = [
             format!("-server={NAME}={}", server.record.address),
             format!("-dir={}", server.home.cluster().display()),

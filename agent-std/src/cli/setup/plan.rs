@@ -6,9 +6,9 @@ use agent_base::os;
 use agent_config::load::Format;
 
 use super::{
-    FILE, address, control, has_backups,
+    FILE, address, control,
     home::Home,
-    install, restore_command,
+    install, newest_backup, restore_command,
     server::{NAME, Runner, Server},
 };
 use crate::cli::{
@@ -79,10 +79,12 @@ fn plan(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<S
             return Err(format!("Nothing was changed. Run `sudo {command} setup`"));
         }
     }
-    if restored.is_none() && has_backups(&server) {
-        let command = restore_command(context, &server);
+    if restored.is_none()
+        && let Some(newest) = newest_backup(&server)
+    {
+        let command = format!("{} setup -restore={}", server.command(context), newest.display());
         context.complain(&format!(
-            "Warning: this machine has backups of an earlier cluster. `{command}` brings that back."
+            "Warning: this machine has backups of an earlier cluster. To bring that back instead, use `{command}`."
         ));
         if context.terminal.can_ask
             && !ask::confirm(context, "Create a new cluster, whose backups replace them in time?")?

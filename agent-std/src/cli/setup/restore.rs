@@ -12,9 +12,7 @@ use agent_base::{os, text::io_error_text, whole_file};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::{
-    address,
-    backups::TOKEN as BACKUP_TOKEN,
-    control, first_token,
+    address, backups, control, first_token,
     home::Home,
     install, plan,
     saved_files::{SavedFile, SavedFiles},
@@ -27,6 +25,7 @@ use crate::cli::{
         folder::{self, GOSSIP_KEY, MANAGEMENT},
     },
     context::{Context, Outcome},
+    input::short,
     snapshot::{self, backup},
 };
 
@@ -42,18 +41,36 @@ impl Backup {
     ///
     /// # Errors
     /// There is none, or it is damaged.
-    pub fn open(context: &mut Context<'_>, path: &Path) -> Result<Self, String> {
+    pub fn open(context: &mut Context<'_>, path: &Path, home: &Home) -> Result<Self, String> {
         if !path.is_dir() {
             return Backup::verify(path)
                 .map_err(|why| format!("{why}. -restore takes a directory of backups, or a .snap file"));
         }
+        let needs_cluster = folder::machines(&home.cluster()).is_empty();
+        let mut incomplete = None::<Backup>;
         for snapshot in backup::snapshots(path)? {
             match Backup::verify(&snapshot) {
-                Ok(backup) => return Ok(backup),
+                Ok(backup)
+                    if needs_cluster && !backup.files.as_ref().is_some_and(SavedFiles::has_cluster_directory) =>
+                {
+                    incomplete.get_or_insert(backup);
+                }
+                Ok(backup) => {
+                    if let Some(newer) = incomplete {
+                        context.complain(&format!(
+                            "Warning: {} is newer, but lacks the cluster directory. `snapshot restore` can bring its data back \
+                             afterwards",
+                            newer.snapshot.display()
+                        ));
+                    }
+                    return Ok(backup);
+                }
                 Err(why) => context.complain(&format!("Warning: a backup is skipped. {why}")),
             }
         }
-        Err(format!("{} has no intact backup with a name such as lictor-NUMBER-TIME.snap", path.display()))
+        incomplete.ok_or_else(|| {
+            format!("{} has no intact backup with a name such as lictor-NUMBER-TIME.snap", path.display())
+        })
     }
 
     fn verify(snapshot: &Path) -> Result<Self, String> {
@@ -82,27 +99,35 @@ impl Backup {
             }
             return plan::server(context, home, bind);
         };
-        let (mut server, is_known) = match Server::load(home.clone())? {
+        let known = if install::is_lost(&home.record()) { None } else { Server::load(home.clone())? };
+        let (server, is_known) = match known {
             Some(server) => (server, true),
             None => (Server { home, record: saved.manifest.setup.clone() }, false),
         };
         check_runner(context, &server, saved)?;
-        let files = saved.by_target(&server)?;
+        let mut files = saved.by_target(&server)?;
         let is_here = is_here(context, &server, &files)?;
-        let address = bind.unwrap_or(server.record.address);
-        address::check_own(address).map_err(|why| match bind {
-            Some(_) => why,
-            None => address::how_to_follow(context, &server, &format!("setup -restore={}", self.snapshot.display())),
-        })?;
+        bind.map(address::check_own).transpose()?;
         if !is_known && !is_here {
+            let address = bind.unwrap_or(server.record.address);
+            let words = format!("setup -restore={}", self.snapshot.display());
+            address::check_own(address).map_err(|_| address::how_to_follow(context, &server, &words))?;
             plan::check_unused(context, &server, false)?;
             address::check_ports(address)?;
         }
         Home::create(&server.home.path)?;
         server.save()?;
-        for (path, outcome) in write_missing(&mut server, &files)? {
+        refill_master_copy(&server)?;
+        // If the agent still has its directory of services, one that is missing there was deregistered.
+        files.retain(|path, _| !path.starts_with(server.data_dir()) || !path.parent().is_some_and(Path::exists));
+        for path in write_lost(&server, &files)? {
             if is_here {
-                context.say(&format!("{} {outcome}.", path.display()));
+                context.say(&format!("{} is back.", path.display()));
+            }
+        }
+        for (path, file) in files.iter().filter(|(path, _)| path.starts_with(server.master_dir())) {
+            if fs::read(path).is_ok_and(|present| present != file.bytes) {
+                context.say(&format!("{} differs from the backup, and stays.", path.display()));
             }
         }
         Ok(server)
@@ -115,18 +140,19 @@ impl Backup {
     pub fn put_data_back(&self, context: &mut Context<'_>, server: &mut Server) -> Outcome {
         let (command, path) = (server.command(context), self.snapshot.display());
         let files = self.files.as_ref().map(|saved| saved.by_target(server)).transpose()?.unwrap_or_default();
-        take_valid_tokens(context, server, &files)?;
-        let backup_token = server.home.cluster().join(BACKUP_TOKEN);
-        if backup_token.exists() && !first_token::is_unknown(context, server, &backup_token)? {
-            // This fails if the token is only not unknown because there is no leader.
-            super::enable_acls(context, server)?;
+        take_valid_token(context, server, &files)?;
+        super::enable_acls(context, server)?;
+        if backups::are_known(context, server)? {
             context.say(&format!(
                 "The cluster has its data, and keeps it. To replace it, run `{command} snapshot restore {path}`.\n"
             ));
             return Ok(());
         }
+        let mut of_agent = files.clone();
+        of_agent.retain(|path, _| path.starts_with(server.data_dir()));
+        write_lost(server, &of_agent)?;
         let [keyring, _] = secrets::keyrings(server);
-        if let Some(key) = files.get(&keyring).and_then(|file| secrets::primary_key(&file.bytes))
+        if let Some(key) = files.get(&keyring).and_then(|file| secrets::keys_in(&file.bytes).into_iter().next())
             && !secrets::is_replaced(server, GOSSIP_KEY, &key)?
         {
             secrets::set_gossip_key(server, &key)?;
@@ -134,8 +160,9 @@ impl Backup {
         secrets::reset_keyrings(server)?;
         first_token::start(context, server)?;
         self.continue_numbers(server)?;
+        keep_present_data(context, server)?;
         snapshot::restore_for_setup(context, server, &self.snapshot)?;
-        take_valid_tokens(context, server, &files)?;
+        take_valid_token(context, server, &files)?;
         context.say(&format!(
             "The server is as in {path}. Later changes are lost, and tokens deleted since then are valid again."
         ));
@@ -225,31 +252,47 @@ fn other_cluster(context: &Context<'_>, server: &Server) -> String {
     )
 }
 
-/// Writes the files that do not exist. Returns what has become of those that are not as in the backup.
-fn write_missing<'a>(
-    server: &mut Server,
-    files: &'a BTreeMap<PathBuf, &SavedFile>,
-) -> Result<Vec<(&'a Path, &'static str)>, String> {
-    let data_dir = server.data_dir();
-    if files.keys().any(|path| !path.exists()) {
-        control::pause(server)?;
-    }
-    let mut outcomes = Vec::new();
-    for (path, file) in files {
-        if !path.exists() {
-            write(server, path, file)?;
-            outcomes.push((path.as_path(), "is back"));
-        } else if !path.starts_with(&data_dir) && fs::read(path).is_ok_and(|present| present != file.bytes) {
-            outcomes.push((path, "differs from the backup, and stays"));
+/// Copies lost files of the master copy back from the config directory, where they are newer than in any backup.
+fn refill_master_copy(server: &Server) -> Result<(), String> {
+    for name in server.record.installed.keys() {
+        let (from, to) = (server.config_dir().join(name), server.master_dir().join(name));
+        if install::is_lost(&to) && !install::is_lost(&from) {
+            let bytes = short(&from, &from.display().to_string())?;
+            write(server, &to, &SavedFile { mode: 0o600, bytes })?;
         }
     }
+    Ok(())
+}
+
+/// Writes the files that are lost, and returns their paths. It stops the server for that.
+fn write_lost<'a>(server: &Server, files: &'a BTreeMap<PathBuf, &SavedFile>) -> Result<Vec<&'a Path>, String> {
+    let mut written = Vec::new();
+    for (path, file) in files {
+        let is_lost = if file.bytes.is_empty() { !path.exists() } else { install::is_lost(path) };
+        if !is_lost {
+            continue;
+        }
+        if written.is_empty() {
+            control::pause(server)?;
+        }
+        write(server, path, file)?;
+        written.push(path.as_path());
+    }
     // If root has created the directory itself, systemd gives it to the agent.
-    os::hand_over(&data_dir).map_err(|error| failed(&data_dir, &error))?;
+    os::hand_over(&server.data_dir()).map_err(|error| failed(&server.data_dir(), &error))?;
+    server.hand_over()?;
     if server.record.runner == Runner::Systemd {
         control::systemctl(&["daemon-reload"])?;
     }
-    server.save()?;
-    Ok(outcomes)
+    Ok(written)
+}
+
+/// Saves what the server has now. Somebody may have used it since it has lost its data.
+fn keep_present_data(context: &Context<'_>, server: &Server) -> Result<(), String> {
+    let archive = backup::download(&server.connect(context, &server.management_token())?);
+    let archive = archive.map_err(|why| format!("Error saving the server's present data: {why}"))?;
+    let path = server.backup_dir().join("before-restore.snap");
+    whole_file::write(&path, &archive).map_err(|error| failed(&path, &error))
 }
 
 fn write(server: &Server, path: &Path, file: &SavedFile) -> Result<(), String> {
@@ -270,26 +313,27 @@ fn write(server: &Server, path: &Path, file: &SavedFile) -> Result<(), String> {
     Ok(())
 }
 
-/// Replaces the tokens in an outdated copy of the cluster directory, if the cluster only knows those of the backup.
-fn take_valid_tokens(
-    context: &Context<'_>,
+/// Replaces the management token in an outdated copy of the cluster directory, if the cluster only knows that of the backup.
+fn take_valid_token(
+    context: &mut Context<'_>,
     server: &Server,
     files: &BTreeMap<PathBuf, &SavedFile>,
 ) -> Result<(), String> {
-    for name in [MANAGEMENT, BACKUP_TOKEN] {
-        let path = server.home.cluster().join(name);
-        let Some(saved) = files.get(&path).map(|file| String::from_utf8_lossy(&file.bytes)) else { continue };
-        if first_token::is_unknown(context, server, &path)?
-            && server.connect(context, &path)?.token_of(saved.trim()).is_ok()
-        {
-            if secrets::is_replaced(server, name, saved.trim())? {
-                snapshot::own_server::replace_token(context, server, saved.trim())?;
-            } else {
-                folder::write(&path, &saved)?;
-            }
-        }
+    let path = server.management_token();
+    let Some(saved) = files.get(&path).map(|file| String::from_utf8_lossy(&file.bytes)) else { return Ok(()) };
+    if !first_token::is_unknown(context, server, &path)?
+        || server.connect(context, &path)?.token_of(saved.trim()).is_err()
+    {
+        return Ok(());
     }
-    Ok(())
+    if secrets::is_replaced(server, MANAGEMENT, saved.trim())? {
+        return snapshot::own_server::replace_token(context, server, saved.trim());
+    }
+    context.complain(&format!(
+        "Warning: the cluster does not know the token in {}, so that file gets the backup's",
+        path.display()
+    ));
+    folder::write(&path, &saved)
 }
 
 fn failed(path: &Path, error: &io::Error) -> String {

@@ -14,7 +14,7 @@ use agent_base::text::io_error_text;
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use serde::{Deserialize, Serialize};
 
-use super::server::{Record, Runner, Server};
+use super::server::{NAME, Record, Runner, Server};
 
 const MANIFEST: &str = "backup.json";
 const FORMAT: u32 = 1;
@@ -131,6 +131,11 @@ impl SavedFiles {
             tar.append_data(&mut header, name, &file.bytes[..])?;
         }
         tar.into_inner()?.finish()
+    }
+
+    /// Whether a server can be made from it alone.
+    pub fn has_cluster_directory(&self) -> bool {
+        self.files.contains_key(&Path::new("cluster").join(NAME).join("agent.hcl"))
     }
 
     /// Returns the files by their paths on the machine of `server`.

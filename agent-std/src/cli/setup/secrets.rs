@@ -30,12 +30,13 @@ pub(in crate::cli) fn current(server: &Server, file: &str) -> Option<String> {
 ///
 /// # Errors
 /// The text names the file.
-pub(super) fn remember(server: &Server) -> Result<(), String> {
+pub(in crate::cli) fn remember(server: &Server) -> Result<(), String> {
     let mut used = used(server)?;
     for line in [MANAGEMENT, GOSSIP_KEY].iter().filter_map(|file| current(server, file)).map(|secret| hash(&secret)) {
         if !used.contains(&line) {
             used.push(line);
             folder::write(&server.home.cluster().join(FILE), &(used.join("\n") + "\n"))?;
+            server.hand_over()?;
         }
     }
     Ok(())
@@ -64,24 +65,26 @@ pub(super) fn keyrings(server: &Server) -> [PathBuf; 2] {
     ["serf/local.keyring", "serf/remote.keyring"].map(|name| server.data_dir().join(name))
 }
 
-/// Returns the primary key in the content of a keyring.
-pub(super) fn primary_key(keyring: &[u8]) -> Option<String> {
-    serde_json::from_slice::<Vec<String>>(keyring).ok()?.into_iter().next()
+/// Returns the keys in the content of a keyring, the primary one first.
+pub(super) fn keys_in(keyring: &[u8]) -> Vec<String> {
+    serde_json::from_slice(keyring).unwrap_or_default()
 }
 
-/// Returns the key with which the server encrypts.
-pub(super) fn live_key(server: &Server) -> Option<String> {
+/// Returns the server's keys, the primary one first.
+pub(super) fn live_keys(server: &Server) -> Vec<String> {
     let [lan, _] = keyrings(server);
-    primary_key(&fs::read(lan).ok()?)
+    keys_in(&fs::read(lan).unwrap_or_default())
 }
 
 /// Makes a server without data take the gossip key of the directory at its next start. It may have started with an outdated
-/// config file, and stored the key of that.
+/// config file, or have the keyring of a backup from before the end of a rotation.
 ///
 /// # Errors
 /// The server cannot be stopped, or the text names a file.
 pub(super) fn reset_keyrings(server: &Server) -> Result<(), String> {
-    if live_key(server).is_none_or(|live| Some(live) == current(server, GOSSIP_KEY)) {
+    let (keys, used) = (live_keys(server), used(server)?);
+    let Some((primary, others)) = keys.split_first() else { return Ok(()) };
+    if Some(primary) == current(server, GOSSIP_KEY).as_ref() && others.iter().all(|key| !used.contains(&hash(key))) {
         return Ok(());
     }
     control::pause(server)?;

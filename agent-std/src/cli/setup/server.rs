@@ -136,6 +136,14 @@ impl Server {
             folder::write(&self.home.record(), &text)?;
         }
         // The user's other commands must be able to read it, also if this one is killed.
+        self.hand_over()
+    }
+
+    /// Gives the user what root has written to the directory.
+    ///
+    /// # Errors
+    /// The text names the directory.
+    pub fn hand_over(&self) -> Result<(), String> {
         os::hand_over(&self.home.path).map_err(|error| format!("Error in {}: {error}", self.home.path.display()))
     }
 

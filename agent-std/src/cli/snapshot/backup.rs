@@ -181,7 +181,8 @@ impl Job<'_> {
     }
 }
 
-fn download(client: &Client) -> Result<Bytes, String> {
+/// Returns a snapshot, or why it has not arrived.
+pub(in crate::cli) fn download(client: &Client) -> Result<Bytes, String> {
     let progress = ProgressBar::hidden();
     let answer = client.run(async |remote| {
         tokio::time::timeout(TIMEOUT, remote.send(Method::GET, "/v1/snapshot", &[], Bytes::new(), &progress)).await

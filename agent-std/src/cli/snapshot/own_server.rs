@@ -15,6 +15,7 @@ use crate::cli::{
     cluster::folder::MANAGEMENT,
     context::Context,
     setup::{
+        backups, first_token,
         saved_files::SavedFiles,
         secrets,
         server::{NAME, Server},
@@ -42,7 +43,8 @@ impl Differences {
         let Ok(registered) = client.read("/v1/agent/services", &[]) else { return Ok(differences) };
         let services =
             snapshot.node(NAME).into_iter().flat_map(|node| node.services.iter()).map(|service| service.id());
-        let lost = services.filter(|id| *id != SERVER_SERVICE && registered.get(id).is_none());
+        let lost =
+            services.filter(|id| ![SERVER_SERVICE, backups::POLICY].contains(id) && registered.get(id).is_none());
         differences.lost_services = lost.map(str::to_owned).collect();
 
         let acl = snapshot.acl();
@@ -96,6 +98,12 @@ pub(in crate::cli) fn replace_token(context: &Context<'_>, server: &Server, form
 
 /// Says what `snapshot restore` has not done, and `setup -restore` would.
 pub(super) fn name_the_rest(context: &mut Context<'_>, server: &Server, snapshot: &Path) {
+    if first_token::is_unknown(context, server, &server.management_token()) == Ok(true) {
+        context.complain(&format!(
+            "Warning: the snapshot lacks the token in {}. Write one of its management tokens there, which are valid again.",
+            server.management_token().display()
+        ));
+    }
     if SavedFiles::beside(snapshot).exists() {
         context.complain(&format!(
             "This backup also has the server's files, with its config files and its own services. If any are lost, run \
