@@ -15,11 +15,13 @@ use clap::Command;
 use hyper::Method;
 
 use super::{
-    Spec, commands,
+    Spec,
+    cluster::folder::MANAGEMENT,
+    commands,
     context::{Context, Failure},
     http_agent::HttpAgent,
     member::Member,
-    setup::server::Server,
+    setup::{secrets, server::Server},
 };
 
 /// A file with a service.
@@ -110,6 +112,15 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
         return Some(format!(
             "your own server does not answer: `{} setup` starts it, or says why not",
             server.command(context)
+        ));
+    }
+    let sent_own_token = |server: &Server| failed.remote.token == secrets::current(server, MANAGEMENT);
+    if let Some(server) = Server::of_user(context).filter(sent_own_token)
+        && failed.kind == ErrorKind::UnknownToken
+    {
+        let command = server.command(context);
+        return Some(format!(
+            "your server may have lost its data: `{command} setup` finds out, and says how to restore it"
         ));
     }
     match failed.kind {

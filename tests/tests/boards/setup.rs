@@ -219,17 +219,19 @@ fn one_backup_restores_everything_and_a_failed_one_is_a_problem() {
         run("lictor setup && lictor kv put colour blue && cp -a $OWN/cluster outdated"),
         // The server no longer has the setting that would create the first token again.
         run("lictor reload && grep 'all changes are in use' $OWN/server.log"),
+        run("lictor services register -name=web -port=8500 -tcp"),
         run(CHANGE_SECRETS),
-        run("lictor services register -name=web -port=80"),
         run("echo 'lictor { ui_url = \"https://lictor.lan\" }' > $OWN/config/ui.hcl"),
         run("chmod 500 $OWN/backups && fails 'its backup has failed' lictor setup"),
         ShowsInstead("server-1", "lictor status", "the last backup has failed"),
         run("chmod 700 $OWN/backups && lictor setup && ! lictor status | grep backup"),
+        run("! grep -rFf old-token $OWN/data/registered && grep -rqFf new-token $OWN/data/registered"),
         run("lictor setup -stop && mv $OWN/backups copy && rm -r $OWN/* && mv outdated $OWN/cluster"),
         run("echo damaged > copy/lictor-000009-20270101T000000Z.snap"),
         run(
             "lictor setup -restore=copy >said 2>&1 && grep 'a backup is skipped' said && ls $OWN/backups/lictor-000003-*",
         ),
+        run("lictor setup -stop && truncate -s 0 $OWN/data/registered/* $OWN/data/serf/*.keyring && lictor setup -restore=copy"),
         run(HAS_NEW_SECRETS),
         run(
             "lictor services deregister -id=web && fails 'no service with the ID web' lictor services deregister -id=web",

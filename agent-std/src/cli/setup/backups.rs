@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::{
     control::{self, systemctl},
-    first_token,
     home::Home,
     install,
     saved_files::SavedFiles,
@@ -61,17 +60,33 @@ fn policy_id(client: &Client) -> Result<Option<String>, ClientError> {
     Ok(policies.iter().find(|policy| policy["Name"] == POLICY).map(|policy| text(policy, "ID").to_owned()))
 }
 
-/// Takes a backup, and makes sure that more will follow, even if this one fails.
+/// Makes backups repeat, once they have their token.
+///
+/// # Errors
+/// The timer or the process cannot be started.
+pub(super) fn schedule(server: &Server) -> Result<(), String> {
+    if !server.home.cluster().join(TOKEN).exists() {
+        return Ok(());
+    }
+    if server.record.runner == Runner::Systemd {
+        return systemctl(&["enable", "--quiet", "--now", "lictor-backup.timer"]);
+    }
+    let (process, mut command) = (control::backup_process(server), control::own_program()?);
+    command.env_clear().args(["snapshot", "backup", "-repeat", "-if-older=6h"]).args(arguments(server));
+    if process.is_running() { Ok(()) } else { process.start(command) }
+}
+
+/// Takes a backup now.
 ///
 /// # Errors
 /// The token cannot be created, a file cannot be written, or the backup fails.
-pub(super) fn enable(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
+pub(super) fn take(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
     let secret = token(context, server)?;
     server.record.saves_files = true;
     server.save()?;
     match server.record.runner {
-        Runner::Systemd => with_timer(context, server, &secret)?,
-        Runner::User => in_background(context, server)?,
+        Runner::Systemd => with_unit(context, server, &secret)?,
+        Runner::User => without_unit(context, server)?,
     }
     let newest = backup::snapshots(&server.backup_dir())?.into_iter().next();
     let saved = newest.map(|path| SavedFiles::of_snapshot(&path)).transpose()?.flatten();
@@ -98,9 +113,15 @@ fn token(context: &Context<'_>, server: &Server) -> Result<String, String> {
         .put_object(&path, &json!({ "Name": POLICY, "Description": "Saves snapshots", "Rules": rules }))
         .map_err(failed)?;
     let file = server.home.cluster().join(TOKEN);
-    if file.exists() && first_token::is_unknown(context, server, &file)? {
-        // It was revoked.
-        install::delete(&file)?;
+    if let Some(secret) = secrets::current(server, TOKEN) {
+        let is_usable = match client.token_of(&secret) {
+            Ok(token) => token["Policies"].as_array().into_iter().flatten().any(|link| link["Name"] == POLICY),
+            Err(ClientError::Status { status: 403, .. }) => false,
+            Err(error) => return Err(failed(error)),
+        };
+        if !is_usable {
+            install::delete(&file)?;
+        }
     }
     let secret = folder::secret(&file, || {
         let secret = uuid();
@@ -124,7 +145,7 @@ fn revoke_others(client: &Client, secret: &str) -> Result<(), ClientError> {
     Ok(())
 }
 
-fn with_timer(context: &Context<'_>, server: &Server, secret: &str) -> Result<(), String> {
+fn with_unit(context: &Context<'_>, server: &Server, secret: &str) -> Result<(), String> {
     let path = Path::new(ENVIRONMENT);
     let before = if path.exists() { credentials(path, ENVIRONMENT)? } else { String::new() };
     let home = server.home.path.display().to_string().replace('\\', "\\\\").replace('"', "\\\"");
@@ -138,7 +159,6 @@ fn with_timer(context: &Context<'_>, server: &Server, secret: &str) -> Result<()
     let mut lines: Vec<String> = others.map(str::to_owned).collect();
     lines.extend(ours.iter().map(|(name, value)| format!("{name}{value}")));
     folder::write(path, &(lines.join("\n") + "\n"))?;
-    systemctl(&["enable", "--quiet", "--now", "lictor-backup.timer"])?;
     systemctl(&["start", "lictor-backup"]).map_err(|_| {
         format!(
             "The server runs, but its backup has failed. `{}journalctl -u lictor-backup` shows why",
@@ -147,18 +167,20 @@ fn with_timer(context: &Context<'_>, server: &Server, secret: &str) -> Result<()
     })
 }
 
-fn in_background(context: &Context<'_>, server: &Server) -> Result<(), String> {
-    let process = control::backup_process(server);
-    process.stop()?;
-    let args = [
+fn without_unit(context: &Context<'_>, server: &Server) -> Result<(), String> {
+    // Two backups at once would take the same number.
+    control::backup_process(server).stop()?;
+    Home::create(&server.backup_dir())?;
+    nested::quietly(context, &backup::SPEC, &arguments(server))
+        .map_err(|why| format!("The server runs, but its backup has failed. {why}"))
+}
+
+/// Returns the arguments of `snapshot backup` without systemd.
+fn arguments(server: &Server) -> [String; 4] {
+    [
         format!("-http-addr={}", server.http_address()),
         format!("-token-file={}", server.home.cluster().join(TOKEN).display()),
         format!("-setup={}", server.home.path.display()),
         server.backup_dir().display().to_string(),
-    ];
-    let taken = Home::create(&server.backup_dir()).and_then(|()| nested::quietly(context, &backup::SPEC, &args));
-    let mut command = control::own_program()?;
-    command.env_clear().args(["snapshot", "backup", "-repeat", "-if-older=6h"]).args(args);
-    process.start(command)?;
-    taken.map_err(|why| format!("The server runs, but its backup has failed. {why}"))
+    ]
 }

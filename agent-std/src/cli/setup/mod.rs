@@ -8,6 +8,7 @@ pub(super) mod control;
 pub(super) mod first_token;
 pub(super) mod home;
 pub(super) mod install;
+mod own_services;
 mod plan;
 mod relocate;
 mod restore;
@@ -17,6 +18,7 @@ pub(super) mod server;
 
 use std::{
     fs,
+    net::IpAddr,
     path::{Path, PathBuf},
 };
 
@@ -91,35 +93,20 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         Some(backup) => backup.put_files_back(context, home, bind)?,
         None => plan::server(context, home, bind)?,
     };
-    write_files(context, &server)?;
-    backups::remove_former_check(&server)?;
-    server.save()?;
-    // The master copy has another address than the record if a move was interrupted.
-    let configured = plan::master_config(&server.home)?.and_then(|config| config.address);
-    if let Some(wanted) = bind.or(configured)
-        && (wanted != server.record.address || configured.is_some_and(|configured| configured != wanted))
-    {
-        relocate::write_files(context, &mut server, wanted)?;
-    }
-    let was_started = first_token::start(context, &mut server).map_err(|why| {
-        let raft = server.data_dir().join("raft");
-        if backup.is_none() || !raft.exists() {
-            return why;
-        }
-        format!("{why}\n\nFiles that exist are not restored. If one is damaged, or {} is, move it away, and repeat this command.", raft.display())
+    let was_started = start(context, &mut server, bind).map_err(|why| match backup {
+        Some(_) => format!(
+            "{why}\n\nThe restore is not finished: fix that, and repeat this command. The restored settings may need a file or \
+             a directory that this machine lacks. If a file or {} is damaged, move it away.",
+            server.data_dir().join("raft").display()
+        ),
+        None => why,
     })?;
     if let Some(backup) = &backup {
         backup.put_data_back(context, &mut server)?;
     }
-    enable_acls(context, &server)?;
-    if server.home.cluster().join(BACKUP_TOKEN).exists() && !backups::are_known(context, &server)? {
-        return Err(how_to_restore(context, &server).into());
-    }
-    if let Err(why) = follow_secrets(&mut server) {
-        context.complain(&format!("Warning: the cluster directory may lack the current gossip key. {why}"));
-    }
-    relocate::report(context, &mut server)?;
-    backups::enable(context, &mut server)?;
+    // The cause of a failure may pass, such as a full disk, and backups must then go on.
+    let completed = complete(context, &mut server);
+    completed.and(backups::schedule(&server))?;
     if address::check_own(server.record.address).is_err() {
         return Err(address::how_to_follow(context, &server, "setup").into());
     }
@@ -127,9 +114,46 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     Ok(())
 }
 
+/// Makes the server run, at the address `bind` if that is given. Returns whether it had to be started.
+fn start(context: &mut Context<'_>, server: &mut Server, bind: Option<IpAddr>) -> Result<bool, String> {
+    write_files(context, server)?;
+    backups::remove_former_check(server)?;
+    server.save()?;
+    // The master copy has another address than the record if a move was interrupted.
+    let configured = plan::master_config(&server.home)?.and_then(|config| config.address);
+    if let Some(wanted) = bind.or(configured)
+        && (wanted != server.record.address || configured.is_some_and(|configured| configured != wanted))
+    {
+        relocate::write_files(context, server, wanted)?;
+    }
+    first_token::start(context, server)
+}
+
+/// The steps that need a running server.
+fn complete(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
+    enable_acls(context, server)?;
+    if server.home.cluster().join(BACKUP_TOKEN).exists() && !backups::are_known(context, server)? {
+        return Err(how_to_restore(context, server));
+    }
+    if let Err(why) = follow_secrets(server) {
+        context
+            .complain(&format!("Warning: the server and the cluster directory may have different gossip keys. {why}"));
+    }
+    own_services::follow_token(context, server)?;
+    relocate::report(context, server)?;
+    backups::take(context, server)
+}
+
 /// Notes the secrets of a server that has its data. The gossip key may have been rotated from another machine.
 fn follow_secrets(server: &mut Server) -> Result<(), String> {
     let Some(key) = secrets::live_keys(server).into_iter().next() else { return secrets::remember(server) };
+    if secrets::is_replaced(server, folder::GOSSIP_KEY, &key)? {
+        return Err(format!(
+            "The server is back at a key that you have replaced. Pass the one in {} to `keyring -install` and `keyring -use`, \
+             and the other one to `keyring -remove`",
+            server.home.cluster().join(folder::GOSSIP_KEY).display()
+        ));
+    }
     secrets::set_gossip_key(server, &key)?;
     control::install(server, Some("agent.hcl")).map(drop)
 }

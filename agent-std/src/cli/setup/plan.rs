@@ -32,7 +32,10 @@ const LONGEST_SOCKET: usize = 103;
 /// The text says why the command cannot go on. Nothing was changed then.
 pub(super) fn server(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<Server, String> {
     match Server::load(home.clone())? {
-        Some(server) => check_known(context, server),
+        Some(server) => {
+            server.check_rights(context, &bind.map_or("setup".to_owned(), |bind| format!("setup -bind={bind}")))?;
+            check_known(server)
+        }
         None => plan(context, home, bind),
     }
 }
@@ -129,8 +132,7 @@ pub(super) fn check_unused(context: &Context<'_>, server: &Server, is_restored: 
 }
 
 /// Checks that the command can be repeated for this server.
-fn check_known(context: &Context<'_>, server: Server) -> Result<Server, String> {
-    server.check_rights(context, "setup")?;
+fn check_known(server: Server) -> Result<Server, String> {
     // Another user may have set up the service since this one's was purged.
     let authority = |folder: &Path| fs::read(folder.join(cluster::AUTHORITY)).ok();
     let is_foreign = authority(&server.config_dir()).is_some()

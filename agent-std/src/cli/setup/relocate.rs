@@ -57,20 +57,23 @@ pub(super) fn report(context: &mut Context<'_>, server: &mut Server) -> Result<(
     let list = |names: BTreeSet<&str>| agent_base::text::one_line(&Vec::from_iter(names).join(", "));
     if !outdated.is_empty() {
         context.say(&format!("These boards need new settings: {}", list(outdated)));
-        context.say("For each, repeat its `device setup` with all flags that it had, and add -keep-token.");
+        context.say(
+            "For each, repeat its `device setup` with all flags that it had, such as -remote, and add -keep-token.",
+        );
     }
     if !unknown.is_empty() {
         context
             .say(&format!("These need new settings if they are boards or devices that have {old}: {}", list(unknown)));
     }
     for config in folder::configs(&server.home.cluster())?.iter().filter(|config| config.name != NAME) {
-        context.say(&format!("Copy {} to {}.", config.path.display(), config.name));
+        context.say(&format!(
+            "Copy {} to the config directory of {}, for its next start. It finds the server within two minutes.",
+            config.path.display(),
+            config.name
+        ));
     }
-    for name in install::file_names(&server.config_dir()).unwrap_or_default() {
-        let path = server.config_dir().join(name);
-        if Format::of(&path).is_some() && fs::read_to_string(&path).is_ok_and(|text| mentions(&text, old)) {
-            context.say(&format!("{} still mentions {old}.", path.display()));
-        }
+    for path in files_with(server, old) {
+        context.say(&format!("{path} still mentions {old}."));
     }
     context.say(&format!("Also update DNS forwarders, host names and port forwards that lead to {old}.\n"));
     server.record.moved_from = None;
@@ -89,12 +92,22 @@ fn check_own_files(server: &Server) -> Result<(), String> {
     }
     if address::check_own(old).is_err() && install::settings(&folder)?.client_addresses().contains(&old) {
         return Err(format!(
-            "A file in {} has {old} in `addresses` or `client_addr`, so the server has not moved. Change that, and repeat \
-             this command",
-            folder.display()
+            "`addresses` or `client_addr` has {old}, so the server has not moved. Change that, and repeat this command. These \
+             files mention the address: {}",
+            files_with(server, old).join(", ")
         ));
     }
     Ok(())
+}
+
+/// Returns the paths of the server's config files that mention an address.
+fn files_with(server: &Server, address: IpAddr) -> Vec<String> {
+    let folder = server.config_dir();
+    let paths = install::file_names(&folder).unwrap_or_default().into_iter().map(|name| folder.join(name));
+    let found = paths.filter(|path| {
+        Format::of(path).is_some() && fs::read_to_string(path).is_ok_and(|text| mentions(&text, address))
+    });
+    found.map(|path| path.display().to_string()).collect()
 }
 
 /// Whether a board looks for a server at `address`. `None`: its settings are not in the cluster directory.

@@ -43,8 +43,9 @@ impl Backup {
     /// There is none, or it is damaged.
     pub fn open(context: &mut Context<'_>, path: &Path, home: &Home) -> Result<Self, String> {
         if !path.is_dir() {
-            return Backup::verify(path)
-                .map_err(|why| format!("{why}. -restore takes a directory of backups, or a .snap file"));
+            return Backup::verify(path).map_err(|why| {
+                format!("{why}. -restore takes a directory of backups, or a .snap file. Unpack a .tar first")
+            });
         }
         let needs_cluster = folder::machines(&home.cluster()).is_empty();
         let mut incomplete = None::<Backup>;
@@ -118,8 +119,7 @@ impl Backup {
         Home::create(&server.home.path)?;
         server.save()?;
         refill_master_copy(&server)?;
-        // If the agent still has its directory of services, one that is missing there was deregistered.
-        files.retain(|path, _| !path.starts_with(server.data_dir()) || !path.parent().is_some_and(Path::exists));
+        files.retain(|path, _| !was_deregistered(&server, path));
         for path in write_lost(&server, &files)? {
             if is_here {
                 context.say(&format!("{} is back.", path.display()));
@@ -144,8 +144,9 @@ impl Backup {
         super::enable_acls(context, server)?;
         if backups::are_known(context, server)? {
             context.say(&format!(
-                "The cluster has its data, and keeps it. To replace it, run `{command} snapshot restore {path}`.\n"
+                "The cluster has its data, and keeps it. To replace it, run `{command} snapshot restore {path}`."
             ));
+            self.name_losses(context, server);
             return Ok(());
         }
         let mut of_agent = files.clone();
@@ -166,6 +167,9 @@ impl Backup {
         context.say(&format!(
             "The server is as in {path}. Later changes are lost, and tokens deleted since then are valid again."
         ));
+        if plan::master_config(&server.home)?.is_some_and(|config| config.bootstrap_expect() == Some(1)) {
+            context.say("If you have added servers since then, this is a second cluster: see \"Split cluster\" in the manual's troubleshooting.");
+        }
         self.name_losses(context, server);
         Ok(())
     }
@@ -252,6 +256,12 @@ fn other_cluster(context: &Context<'_>, server: &Server) -> String {
     )
 }
 
+/// Whether this is the file of a service or check that the agent has deleted itself. A loss would take its directory too.
+fn was_deregistered(server: &Server, path: &Path) -> bool {
+    let folders = ["registered", "watched"].map(|name| server.data_dir().join(name));
+    !path.exists() && folders.iter().any(|folder| path.starts_with(folder) && folder.exists())
+}
+
 /// Copies lost files of the master copy back from the config directory, where they are newer than in any backup.
 fn refill_master_copy(server: &Server) -> Result<(), String> {
     for name in server.record.installed.keys() {
@@ -278,9 +288,6 @@ fn write_lost<'a>(server: &Server, files: &'a BTreeMap<PathBuf, &SavedFile>) -> 
         write(server, path, file)?;
         written.push(path.as_path());
     }
-    // If root has created the directory itself, systemd gives it to the agent.
-    os::hand_over(&server.data_dir()).map_err(|error| failed(&server.data_dir(), &error))?;
-    server.hand_over()?;
     if server.record.runner == Runner::Systemd {
         control::systemctl(&["daemon-reload"])?;
     }
@@ -288,14 +295,17 @@ fn write_lost<'a>(server: &Server, files: &'a BTreeMap<PathBuf, &SavedFile>) -> 
 }
 
 /// Saves what the server has now. Somebody may have used it since it has lost its data.
-fn keep_present_data(context: &Context<'_>, server: &Server) -> Result<(), String> {
+fn keep_present_data(context: &mut Context<'_>, server: &Server) -> Result<(), String> {
     let archive = backup::download(&server.connect(context, &server.management_token())?);
     let archive = archive.map_err(|why| format!("Error saving the server's present data: {why}"))?;
     let path = server.backup_dir().join("before-restore.snap");
-    whole_file::write(&path, &archive).map_err(|error| failed(&path, &error))
+    whole_file::write(&path, &archive).map_err(|error| failed(&path, &error))?;
+    context.say(&format!("What the server had before this restore is in {}.", path.display()));
+    Ok(())
 }
 
-fn write(server: &Server, path: &Path, file: &SavedFile) -> Result<(), String> {
+/// Writes a file of a stopped server. In the directory of the agent or of the user, it gets their owner.
+pub(super) fn write(server: &Server, path: &Path, file: &SavedFile) -> Result<(), String> {
     let folder = path.parent().unwrap_or(path);
     // The agent must not make root write other files for it.
     let is_agents_link =
@@ -305,7 +315,9 @@ fn write(server: &Server, path: &Path, file: &SavedFile) -> Result<(), String> {
     }
     install::delete(&path.with_added_extension("new"))?;
     Home::create(folder)?;
-    let written = whole_file::write(path, &file.bytes).and_then(|()| os::set_mode(path, file.mode));
+    let written = whole_file::write(path, &file.bytes)
+        .and_then(|()| os::set_mode(path, file.mode))
+        .and_then(|()| os::inherit_owner(path));
     written.map_err(|error| failed(path, &error))?;
     if path.starts_with(plan::CONSUL_CONFIG) {
         control::let_agent_read(path, Path::new(plan::CONSUL_CONFIG))?;

@@ -44,7 +44,10 @@ pub use self::{
     syslog::{SyslogSocket, has_syslog, is_too_long, local_time},
     systemd::{activated_sockets, sd_notify},
     terminal::{HiddenInput, is_socket, open_serial_port, serial_ports},
-    users::{USER_DATA, create_private_dir, detach, hand_over, home_of, is_listening, is_root, set_mode, terminate},
+    users::{
+        USER_DATA, create_private_dir, detach, hand_over, home_of, inherit_owner, is_listening, is_root, set_mode,
+        terminate,
+    },
 };
 
 /// Whether a port that was just closed can only be opened again with `SO_REUSEADDR`.

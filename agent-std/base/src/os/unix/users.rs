@@ -34,10 +34,21 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    create_private_dir(parent)?;
+    create_private_dir(parent_of(path))?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    other_owner(parent).map_or(Ok(()), |(user, group)| lchown(path, Some(user), Some(group)))
+    inherit_owner(path)
+}
+
+/// Gives what root has created in the directory of a user to that user.
+///
+/// # Errors
+/// The system's error.
+pub fn inherit_owner(path: &Path) -> io::Result<()> {
+    other_owner(parent_of(path)).map_or(Ok(()), |(user, group)| lchown(path, Some(user), Some(group)))
+}
+
+fn parent_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Sets the permission bits of a file.

@@ -45,7 +45,10 @@ pub use self::{
     systemd::{activated_sockets, sd_notify},
     terminal::{HiddenInput, is_socket, open_serial_port, serial_ports},
     unix_sockets::{UnixDatagram, UnixListener, UnixStream, has_unix_sockets, listen_at},
-    users::{USER_DATA, create_private_dir, detach, hand_over, home_of, is_listening, is_root, set_mode, terminate},
+    users::{
+        USER_DATA, create_private_dir, detach, hand_over, home_of, inherit_owner, is_listening, is_root, set_mode,
+        terminate,
+    },
 };
 
 /// A port that was just closed can be opened again at once. `SO_REUSEADDR` would let another program take over one that

@@ -63,3 +63,11 @@ fn unsupported() -> io::Error {
 pub fn set_mode(_path: &Path, _mode: u32) -> io::Result<()> {
     Ok(())
 }
+
+/// Has no effect: a new file inherits the rights of its directory.
+///
+/// # Errors
+/// None.
+pub fn inherit_owner(_path: &Path) -> io::Result<()> {
+    Ok(())
+}

@@ -67,18 +67,19 @@ pub(super) fn store(
             has_complete = true;
             continue;
         }
-        match (verify(&old)?, intact < keep) {
-            (Ok(_), true) => intact += 1,
-            (Err(error), true) => warnings.push(format!("{} is damaged, and does not count: {error}", old.display())),
+        // One old file must not make the new backup fail, which would then be repeated every minute.
+        match (verify(&old), intact < keep) {
+            (Err(why), _) => warnings.push(why),
+            (Ok(Ok(_)), true) => intact += 1,
+            (Ok(Err(error)), true) => {
+                warnings.push(format!("{} is damaged, and does not count: {error}", old.display()))
+            }
             // The snapshots of servers that have lost their data must not replace those that can bring it back.
-            (Ok(index), false) if index > meta.index => warnings.push(format!(
+            (Ok(Ok(index)), false) if index > meta.index => warnings.push(format!(
                 "{} stays, because its index {index} is higher than the cluster's. Have the servers lost their data?",
                 old.display()
             )),
-            (_, false) => {
-                delete(&old)?;
-                delete(&SavedFiles::beside(&old))?;
-            }
+            (Ok(_), false) => warnings.extend(delete(&old).and_then(|()| delete(&SavedFiles::beside(&old))).err()),
         }
     }
     Ok(Saved { path, index: meta.index, warnings })
@@ -201,6 +202,13 @@ mod tests {
         assert_eq!(numbers(folder), [3, 2, 1]);
         add(folder, 40);
         assert_eq!(numbers(folder), [4, 3]);
+    }
+
+    #[test]
+    fn an_unreadable_snapshot_only_causes_a_warning() {
+        let folder = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("nowhere", folder.path().join("lictor-000001-19700101T000000Z.snap")).unwrap();
+        assert!(add(folder.path(), 10).warnings[0].starts_with("Error reading "));
     }
 
     #[test]

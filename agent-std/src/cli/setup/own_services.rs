@@ -1,0 +1,50 @@
+//! Gives the new management token to the services and checks that were registered with a former one.
+//!
+//! `services register` sends that token without being asked, and the agent stores it with the service. After its revocation,
+//! the agent could no longer write their status.
+
+use std::fs;
+
+use serde_json::Value;
+
+use super::{control, install, restore, saved_files::SavedFile, secrets, server::Server};
+use crate::cli::{client::ClientError, cluster::folder::MANAGEMENT, context::Context};
+
+/// Where the agent's files in `registered` have their token, as JSON pointers.
+const TOKENS: [&str; 2] = ["/1/Service/token", "/1/Check/token"];
+
+/// Rewrites the agent's files that have a revoked management token. If there are any, it restarts the server.
+///
+/// # Errors
+/// A file cannot be written, or the server does not start.
+pub(super) fn follow_token(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
+    let Some(current) = secrets::current(server, MANAGEMENT) else { return Ok(()) };
+    let client = server.connect(context, &server.management_token())?;
+    let folder = server.data_dir().join("registered");
+    let mut outdated = Vec::new();
+    for path in install::file_names(&folder).unwrap_or_default().iter().map(|name| folder.join(name)) {
+        let entry: Value =
+            fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        if let Some(token) = TOKENS.iter().find_map(|pointer| entry.pointer(pointer)?.as_str())
+            && secrets::is_replaced(server, MANAGEMENT, token)?
+            && matches!(client.token_of(token), Err(ClientError::Status { status: 403, .. }))
+        {
+            outdated.push((path, entry));
+        }
+    }
+    if outdated.is_empty() {
+        return Ok(());
+    }
+    control::pause(server)?;
+    let written = outdated.into_iter().try_for_each(|(path, mut entry)| {
+        for pointer in TOKENS {
+            if let Some(token) = entry.pointer_mut(pointer) {
+                *token = current.as_str().into();
+            }
+        }
+        restore::write(server, &path, &SavedFile { mode: 0o600, bytes: entry.to_string().into_bytes() })
+    });
+    written.and(control::start(context, server))?;
+    context.say("The services and checks that were registered with your former management token have the new one.\n");
+    Ok(())
+}
