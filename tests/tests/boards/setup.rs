@@ -71,6 +71,9 @@ test "$(lictor kv get colour)" = blue
 cmp new-token $OWN/cluster/management-token
 fails 403 lictor kv get -token-file=old-token colour
 lictor keyring -list | awk '/= \[/ { print $1 }' | uniq | cmp - new-key"#;
+/// Deletes the token in the file `revoked`.
+const REVOKE: &str =
+    "lictor acl token delete -id=$(lictor acl token read -self -token-file=revoked | sed -n 's/^AccessorID: *//p')";
 /// Answers as ntfy does, and writes the last message to the file `message`.
 const OWN_NTFY: &str = r#"python3 -c '
 import http.server, pathlib
@@ -183,11 +186,13 @@ fn notify_setup_can_be_interrupted_recognises_ntfy_and_outlasts_a_repair() {
         run("grep '^TEST' message && grep 'format = .text.' $OWN/config/alerts.hcl"),
         // No backup has the alerts or this key yet, and a revoked token does not mean that the data is lost.
         run("lictor kv put colour blue && cat $OWN/cluster/backup-token > revoked"),
-        run(
-            "lictor acl token delete -id=$(lictor acl token read -self -token-file=revoked | sed -n 's/^AccessorID: *//p')",
-        ),
+        run(REVOKE),
         run("rm -r $OWN/cluster && lictor setup -restore=$OWN/backups && lictor kv get colour && lictor notify test"),
         run("fails 403 lictor snapshot save -token-file=revoked /dev/null"),
+        run("sed -n 's/^ *agent *= \"\\(.*\\)\"/\\1/p' $OWN/config/acl.hcl > revoked && test -s revoked"),
+        run(REVOKE),
+        run("lictor setup | grep 'was revoked' && fails 403 lictor acl token read -self -token-file=revoked"),
+        ShowsInstead("server-1", "lictor status -check", "LICTOR OK"),
         run(": > $OWN/cluster/server-1/acl.hcl && fails 'missing or empty' lictor setup"),
     ]);
 }
@@ -231,7 +236,9 @@ fn one_backup_restores_everything_and_a_failed_one_is_a_problem() {
         run(
             "lictor setup -restore=copy >said 2>&1 && grep 'a backup is skipped' said && ls $OWN/backups/lictor-000003-*",
         ),
-        run("lictor setup -stop && truncate -s 0 $OWN/data/registered/* $OWN/data/serf/*.keyring && lictor setup -restore=copy"),
+        run(
+            "lictor setup -stop && truncate -s 0 $OWN/data/registered/* $OWN/data/serf/*.keyring && lictor setup -restore=copy",
+        ),
         run(HAS_NEW_SECRETS),
         run(
             "lictor services deregister -id=web && fails 'no service with the ID web' lictor services deregister -id=web",

@@ -187,7 +187,8 @@ pub(in crate::cli) fn write_acls(folder: &Path, machine: &str, acls: &Acls) -> R
     Ok(path)
 }
 
-fn acl_file(folder: &Path, machine: &str) -> PathBuf {
+/// Returns the path of a machine's settings for ACLs.
+pub(in crate::cli) fn acl_file(folder: &Path, machine: &str) -> PathBuf {
     folder.join(machine).join("acl.hcl")
 }
 

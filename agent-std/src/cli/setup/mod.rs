@@ -3,6 +3,7 @@
 //! Each step finds out whether it is done, so a repeated command continues an interrupted one.
 
 pub(super) mod address;
+mod agent_tokens;
 pub(super) mod backups;
 pub(super) mod control;
 pub(super) mod first_token;
@@ -131,7 +132,10 @@ fn start(context: &mut Context<'_>, server: &mut Server, bind: Option<IpAddr>) -
 
 /// The steps that need a running server.
 fn complete(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
+    check_token(context, server)?;
+    agent_tokens::replace_revoked(context, server)?;
     enable_acls(context, server)?;
+    agent_tokens::remember(server)?;
     if server.home.cluster().join(BACKUP_TOKEN).exists() && !backups::are_known(context, server)? {
         return Err(how_to_restore(context, server));
     }
@@ -220,9 +224,10 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
     folder::write(&master.join(FILE), &text)
 }
 
-fn enable_acls(context: &Context<'_>, server: &Server) -> Result<(), String> {
+/// Waits for a leader, and refuses a management token that it does not know.
+fn check_token(context: &Context<'_>, server: &Server) -> Result<(), String> {
     let token = server.management_token();
-    if token.exists() && first_token::is_unknown(context, server, &token)? {
+    if install::is_lost(&token) || first_token::is_unknown(context, server, &token)? {
         return Err(format!(
             "The cluster does not know the token in {}. Write a valid management token there. If you have none, `{}` takes \
              that of a backup, and `{} acl bootstrap` says how to get a new one",
@@ -231,6 +236,10 @@ fn enable_acls(context: &Context<'_>, server: &Server) -> Result<(), String> {
             context.product.command()
         ));
     }
+    Ok(())
+}
+
+fn enable_acls(context: &Context<'_>, server: &Server) -> Result<(), String> {
     let args = [format!("-dir={}", server.home.cluster().display()), format!("-http-addr={}", server.http_address())];
     nested::quietly(context, &acl::enable::SPEC, &args).map_err(|why| {
         // Its further paragraphs are about flags that this command does not have.

@@ -12,6 +12,8 @@ use crate::cli::{client::ClientError, cluster::folder::MANAGEMENT, context::Cont
 
 /// Where the agent's files in `registered` have their token, as JSON pointers.
 const TOKENS: [&str; 2] = ["/1/Service/token", "/1/Check/token"];
+/// The same for their IDs.
+const IDS: [&str; 2] = ["/1/Service/id", "/1/Check/id"];
 
 /// Rewrites the agent's files that have a revoked management token. If there are any, it restarts the server.
 ///
@@ -25,11 +27,16 @@ pub(super) fn follow_token(context: &mut Context<'_>, server: &mut Server) -> Re
     for path in install::file_names(&folder).unwrap_or_default().iter().map(|name| folder.join(name)) {
         let entry: Value =
             fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-        if let Some(token) = TOKENS.iter().find_map(|pointer| entry.pointer(pointer)?.as_str())
-            && secrets::is_replaced(server, MANAGEMENT, token)?
-            && matches!(client.token_of(token), Err(ClientError::Status { status: 403, .. }))
-        {
+        let token = TOKENS.iter().find_map(|pointer| entry.pointer(pointer)?.as_str()).unwrap_or_default();
+        if token.is_empty() || !matches!(client.token_of(token), Err(ClientError::Status { status: 403, .. })) {
+            continue;
+        }
+        if secrets::is_replaced(server, MANAGEMENT, token)? {
             outdated.push((path, entry));
+        } else if let Some(id) = IDS.iter().find_map(|pointer| entry.pointer(pointer)) {
+            context.complain(&format!(
+                "Warning: {id} was registered with a token that no longer exists. Register it again"
+            ));
         }
     }
     if outdated.is_empty() {

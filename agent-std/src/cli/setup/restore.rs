@@ -141,7 +141,7 @@ impl Backup {
         let (command, path) = (server.command(context), self.snapshot.display());
         let files = self.files.as_ref().map(|saved| saved.by_target(server)).transpose()?.unwrap_or_default();
         take_valid_token(context, server, &files)?;
-        super::enable_acls(context, server)?;
+        super::check_token(context, server)?;
         if backups::are_known(context, server)? {
             context.say(&format!(
                 "The cluster has its data, and keeps it. To replace it, run `{command} snapshot restore {path}`."
@@ -160,6 +160,7 @@ impl Backup {
         }
         secrets::reset_keyrings(server)?;
         first_token::start(context, server)?;
+        super::check_token(context, server)?;
         self.continue_numbers(server)?;
         keep_present_data(context, server)?;
         snapshot::restore_for_setup(context, server, &self.snapshot)?;
@@ -171,7 +172,9 @@ impl Backup {
             context.say("If you have added servers since then, this is a second cluster: see \"Split cluster\" in the manual's troubleshooting.");
         }
         self.name_losses(context, server);
-        Ok(())
+        // Tokens of agents that are newer than the snapshot must not count as revoked.
+        super::check_token(context, server)?;
+        Ok(super::enable_acls(context, server)?)
     }
 
     /// Copies the backup to the server's own. Later ones then get higher numbers than the user's old copies.

@@ -14,7 +14,7 @@ pub(in crate::cli) mod boards;
 mod mesh;
 mod place;
 mod refusals;
-mod rights;
+pub(in crate::cli) mod rights;
 
 use std::{
     path::Path,
