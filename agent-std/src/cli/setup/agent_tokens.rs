@@ -1,22 +1,39 @@
 //! Keeps the revoked tokens of agents revoked. `acl enable` would create them again from the machines' `acl.hcl`.
 //!
-//! A token was revoked if `setup` has seen it work, and the cluster has the machine's policy, but not the token. A cluster that
-//! has lost its data, or was restored to a time before that machine, lacks the policy too.
+//! Each token that was activated has an empty key below [`KEYS`], named by the SHA-256 of its secret. A token that has such a
+//! key, but does not exist, was revoked. A restore takes both back to the same time. This is a stored format.
+
+use std::path::Path;
 
 use agent_base::text::uuid;
 
 use super::{
-    control, secrets,
+    control, install,
+    secrets::hash,
     server::{NAME, Server},
 };
-use crate::cli::{acl::enable::rights, client::ClientError, cluster::folder, context::Context, input::credentials};
+use crate::cli::{
+    acl::enable::rights,
+    client::{Client, ClientError},
+    cluster::folder,
+    context::Context,
+    input::credentials,
+};
 
-/// Notes the tokens of all machines, after they were activated.
+const KEYS: &str = "lictor/agent-tokens/";
+
+/// Notes the tokens of all machines in the directory `cluster`, after they were activated.
 ///
 /// # Errors
-/// The text names the file.
-pub(super) fn remember(server: &Server) -> Result<(), String> {
-    secrets::add_used(server, all(server)?.iter().map(|(_, secret)| marked(secret)))
+/// A file cannot be read, or a key cannot be written.
+pub(in crate::cli) fn remember(client: &Client, cluster: &Path) -> Result<(), String> {
+    let noted = noted(client)?;
+    for machine in folder::machines(cluster) {
+        for key in secrets_of(cluster, &machine)?.iter().map(|secret| key(secret)).filter(|key| !noted.contains(key)) {
+            client.put(&format!("/v1/kv/{key}"), &[], "").map_err(failed)?;
+        }
+    }
+    Ok(())
 }
 
 /// Writes new secrets in place of the revoked ones, and restarts the server if one was its own.
@@ -24,22 +41,28 @@ pub(super) fn remember(server: &Server) -> Result<(), String> {
 /// # Errors
 /// A file cannot be written, or the server does not start.
 pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
-    let client = server.connect(context, &server.management_token())?;
-    let failed = |error: ClientError| format!("Error checking the tokens of the agents: {error}");
-    for (machine, secret) in all(server)? {
-        let is_revoked = match client.token_of(&secret) {
-            Ok(_) => false,
-            Err(ClientError::Status { status: 403, .. }) => {
-                secrets::is_used(server, &marked(&secret))? && rights::has_policy(&client, &machine).map_err(failed)?
+    let (client, cluster) = (server.connect(context, &server.management_token())?, server.home.cluster());
+    let noted = noted(&client)?;
+    for machine in folder::machines(&cluster) {
+        let path = folder::acl_file(&cluster, &machine);
+        let name = path.display().to_string();
+        let before = credentials(&path, &name)?;
+        let mut text = before.clone();
+        for secret in secrets_of(&cluster, &machine)? {
+            if is_revoked(&client, &noted, &machine, &secret).map_err(failed)? {
+                text = text.replace(&secret, &uuid());
             }
-            Err(error) => return Err(failed(error)),
-        };
-        if !is_revoked {
+        }
+        if text == before {
             continue;
         }
-        let path = folder::acl_file(&server.home.cluster(), &machine);
-        let name = path.display().to_string();
-        folder::write(&path, &credentials(&path, &name)?.replace(&secret, &uuid()))?;
+        if machine == NAME && !install::is_as_installed(server, "acl.hcl") {
+            return Err(format!(
+                "A token of {NAME} was revoked, but {} was changed by hand. Copy it to {name}, and repeat this command",
+                server.config_dir().join("acl.hcl").display()
+            ));
+        }
+        folder::write(&path, &text)?;
         context.say(&format!("A token of {machine} was revoked, so {name} has a new one."));
         if machine == NAME {
             control::start(context, server)?;
@@ -50,18 +73,40 @@ pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) ->
     Ok(())
 }
 
-/// Returns the secrets in the cluster directory, each after the name of its machine.
-fn all(server: &Server) -> Result<Vec<(String, String)>, String> {
-    let (cluster, mut all) = (server.home.cluster(), Vec::new());
-    for machine in folder::machines(&cluster) {
-        if let Some(tokens) = folder::acls(&cluster, &machine)?.and_then(|acls| acls.tokens) {
-            all.extend([tokens.agent, tokens.default].map(|secret| (machine.clone(), secret)));
-        }
+fn is_revoked(client: &Client, noted: &[String], machine: &str, secret: &str) -> Result<bool, ClientError> {
+    match client.token_of(secret) {
+        Ok(_) => Ok(false),
+        // 0.3.0 has noted nothing, but has created the machine's policy together with its tokens.
+        Err(ClientError::Status { status: 403, .. }) if noted.is_empty() => rights::has_policy(client, machine),
+        Err(ClientError::Status { status: 403, .. }) => Ok(noted.contains(&key(secret))),
+        Err(error) => Err(error),
     }
-    Ok(all)
 }
 
-/// Keeps the secret of an agent from counting as a former management token.
-fn marked(secret: &str) -> String {
-    format!("agent:{secret}")
+fn noted(client: &Client) -> Result<Vec<String>, String> {
+    Ok(client.find(&format!("/v1/kv/{KEYS}"), &[("keys", "")]).map_err(failed)?.unwrap_or_default())
+}
+
+fn secrets_of(cluster: &Path, machine: &str) -> Result<Vec<String>, String> {
+    let tokens = folder::acls(cluster, machine)?.and_then(|acls| acls.tokens);
+    Ok(tokens.into_iter().flat_map(|tokens| [tokens.agent, tokens.default]).collect())
+}
+
+fn key(secret: &str) -> String {
+    format!("{KEYS}{}", hash(secret))
+}
+
+fn failed(error: ClientError) -> String {
+    format!("Error checking the tokens of the agents: {error}")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_key_of_a_token_never_changes() {
+        assert_eq!(
+            super::key("abc"),
+            "lictor/agent-tokens/ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
+        );
+    }
 }

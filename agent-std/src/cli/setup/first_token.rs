@@ -5,20 +5,20 @@
 //! again whenever somebody has revoked it.
 
 use std::{
-    fs,
     path::Path,
     thread,
     time::{Duration, Instant},
 };
 
 use agent_base::text::uuid;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::{
-    control, install, secrets,
-    server::{NAME, Server},
+use super::{control, install, secrets, server::Server};
+use crate::cli::{
+    client::ClientError,
+    cluster::folder::{self, MANAGEMENT},
+    context::Context,
 };
-use crate::cli::{client::ClientError, cluster::folder, context::Context};
 
 /// The config file with the token.
 const FILE: &str = "management.hcl";
@@ -38,10 +38,9 @@ pub(super) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bo
     }
     let mut was_started = control::start(context, server)?;
     // systemd may have started it without data before.
-    if has_data && !server.master_dir().join(FILE).exists() && is_empty(context, server)? {
+    if has_data && !server.master_dir().join(FILE).exists() && bootstrap(context, server)? {
         secrets::reset_keyrings(server)?;
-        write_file(server)?;
-        was_started = control::start(context, server)?;
+        was_started |= control::start(context, server)?;
     }
     if server.master_dir().join(FILE).exists() {
         let client = server.connect(context, &server.management_token())?;
@@ -73,19 +72,20 @@ pub(in crate::cli) fn is_unknown(context: &Context<'_>, server: &Server, token: 
     }
 }
 
-/// Whether the cluster knows neither the management token, which may have been revoked, nor that of its own server.
-fn is_empty(context: &Context<'_>, server: &Server) -> Result<bool, String> {
-    if server.management_token().exists() && !is_unknown(context, server, &server.management_token())? {
+/// Gives the token to a cluster that has never had one. Returns whether it has taken it. Any other cluster refuses that, so a
+/// revoked token does not return.
+fn bootstrap(context: &Context<'_>, server: &Server) -> Result<bool, String> {
+    let file = server.management_token();
+    let Some(secret) = secrets::current(server, MANAGEMENT) else { return Ok(false) };
+    // With that file, the user has opened the bootstrap again, for a new secret.
+    if !is_unknown(context, server, &file)? || server.data_dir().join("acl-bootstrap-reset").exists() {
         return Ok(false);
     }
-    let Some(tokens) = folder::acls(&server.home.cluster(), NAME)?.and_then(|acls| acls.tokens) else {
-        return Ok(false);
-    };
-    let file = server.home.path.join("agent-token");
-    folder::write(&file, &tokens.agent)?;
-    let unknown = is_unknown(context, server, &file);
-    let _ = fs::remove_file(file);
-    unknown
+    match server.connect(context, &file)?.put_object("/v1/acl/bootstrap", &json!({ "BootstrapSecret": secret })) {
+        Ok(_) => Ok(true),
+        Err(ClientError::Status { status: 403, .. }) => Ok(false),
+        Err(error) => Err(format!("The cluster does not take the token in {}: {error}", file.display())),
+    }
 }
 
 fn write_file(server: &Server) -> Result<(), String> {

@@ -3,7 +3,7 @@
 //! Each step finds out whether it is done, so a repeated command continues an interrupted one.
 
 pub(super) mod address;
-mod agent_tokens;
+pub(super) mod agent_tokens;
 pub(super) mod backups;
 pub(super) mod control;
 pub(super) mod first_token;
@@ -135,7 +135,7 @@ fn complete(context: &mut Context<'_>, server: &mut Server) -> Result<(), String
     check_token(context, server)?;
     agent_tokens::replace_revoked(context, server)?;
     enable_acls(context, server)?;
-    agent_tokens::remember(server)?;
+    agent_tokens::remember(&server.connect(context, &server.management_token())?, &server.home.cluster())?;
     if server.home.cluster().join(BACKUP_TOKEN).exists() && !backups::are_known(context, server)? {
         return Err(how_to_restore(context, server));
     }
@@ -225,8 +225,12 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
 }
 
 /// Waits for a leader, and refuses a management token that it does not know.
-fn check_token(context: &Context<'_>, server: &Server) -> Result<(), String> {
+fn check_token(context: &mut Context<'_>, server: &Server) -> Result<(), String> {
     let token = server.management_token();
+    if let Ok(client) = server.connect(context, &token) {
+        acl::enable::wait_for_leader(context, &client, &server.home.cluster())
+            .map_err(|why| format!("{why}\nThe server's log: {}", control::log(context, server)))?;
+    }
     if install::is_lost(&token) || first_token::is_unknown(context, server, &token)? {
         return Err(format!(
             "The cluster does not know the token in {}. Write a valid management token there. If you have none, `{}` takes \

@@ -172,9 +172,7 @@ impl Backup {
             context.say("If you have added servers since then, this is a second cluster: see \"Split cluster\" in the manual's troubleshooting.");
         }
         self.name_losses(context, server);
-        // Tokens of agents that are newer than the snapshot must not count as revoked.
-        super::check_token(context, server)?;
-        Ok(super::enable_acls(context, server)?)
+        Ok(())
     }
 
     /// Copies the backup to the server's own. Later ones then get higher numbers than the user's old copies.

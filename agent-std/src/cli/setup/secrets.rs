@@ -2,7 +2,7 @@
 //!
 //! If a backup and the directory disagree about a secret, either may be the older one. So the file `used-secrets` has a line
 //! with the SHA-256 of each management token and gossip key of the directory. One that is there, but not current, was
-//! replaced, and must not return. `agent_tokens` adds the tokens of agents. This is a stored format.
+//! replaced, and must not return. This is a stored format.
 
 use std::{fs, path::PathBuf};
 
@@ -31,24 +31,8 @@ pub(in crate::cli) fn current(server: &Server, file: &str) -> Option<String> {
 /// # Errors
 /// The text names the file.
 pub(in crate::cli) fn remember(server: &Server) -> Result<(), String> {
-    add_used(server, [MANAGEMENT, GOSSIP_KEY].iter().filter_map(|file| current(server, file)))
-}
-
-/// Whether the directory has had this secret.
-///
-/// # Errors
-/// The text names the file.
-pub(super) fn is_used(server: &Server, secret: &str) -> Result<bool, String> {
-    Ok(used(server)?.contains(&hash(secret)))
-}
-
-/// Notes these secrets.
-///
-/// # Errors
-/// The text names the file.
-pub(super) fn add_used(server: &Server, secrets: impl Iterator<Item = String>) -> Result<(), String> {
     let mut used = used(server)?;
-    for line in secrets.map(|secret| hash(&secret)) {
+    for line in [MANAGEMENT, GOSSIP_KEY].iter().filter_map(|file| current(server, file)).map(|secret| hash(&secret)) {
         if !used.contains(&line) {
             used.push(line);
             folder::write(&server.home.cluster().join(FILE), &(used.join("\n") + "\n"))?;
@@ -63,7 +47,7 @@ pub(super) fn add_used(server: &Server, secrets: impl Iterator<Item = String>) -
 /// # Errors
 /// The text names the file that cannot be read.
 pub(in crate::cli) fn is_replaced(server: &Server, file: &str, secret: &str) -> Result<bool, String> {
-    Ok(current(server, file).is_some_and(|current| current != secret) && is_used(server, secret)?)
+    Ok(current(server, file).is_some_and(|current| current != secret) && used(server)?.contains(&hash(secret)))
 }
 
 /// Writes the gossip key to the cluster directory, for all machines.
@@ -115,7 +99,8 @@ fn used(server: &Server) -> Result<Vec<String>, String> {
     Ok(credentials(&path, &path.display().to_string())?.lines().map(str::to_owned).collect())
 }
 
-fn hash(secret: &str) -> String {
+/// Returns the SHA-256 of a secret, in hex.
+pub(super) fn hash(secret: &str) -> String {
     hex(&Sha256::digest(secret))
 }
 

@@ -39,6 +39,7 @@ use crate::cli::{
     member::Member,
     missing_servers,
     setup::{
+        agent_tokens,
         home::{check_agent, cluster_directory},
         server::Server,
     },
@@ -137,6 +138,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             new.push(machine);
         }
     }
+    if Server::address_for(context, &folder).is_some() {
+        agent_tokens::remember(&client, &folder)?;
+    }
     let waiting: Vec<&Member> = members.iter().filter(|one| one.is_waiting()).collect();
     if !new.is_empty() || !waiting.is_empty() {
         return hand_out(context, &new, &waiting, allows);
@@ -162,7 +166,7 @@ fn connect(context: &Context<'_>, matches: &ArgMatches, folder: &Path) -> Result
 }
 
 /// Waits until the cluster has a leader, and meanwhile says which servers are missing.
-fn wait_for_leader(context: &mut Context<'_>, client: &Client, folder: &Path) -> Result<(), String> {
+pub(in crate::cli) fn wait_for_leader(context: &mut Context<'_>, client: &Client, folder: &Path) -> Result<(), String> {
     let (began, is_new, mut said) = (Instant::now(), !folder::machines(folder).is_empty(), None);
     loop {
         match patiently(is_new, || match client.read("/v1/status/leader", &[]) {
