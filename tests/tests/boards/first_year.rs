@@ -8,8 +8,9 @@ mod packages;
 mod router;
 
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
+    sync::OnceLock,
     time::{Duration, Instant, SystemTime},
 };
 
@@ -25,11 +26,8 @@ const ADD_PUMP: &str = "lictor device setup -board=emulated -remote -site=cabin 
 
 #[test]
 fn a_single_server_survives_its_first_year() -> Result<()> {
-    if !cfg!(target_arch = "x86_64") || !rustix::process::geteuid().is_root() {
-        skip::test("the virtual machine needs root, and packages for amd64");
-    }
-    let (packages, released) = (packages::build(), V0_3.packages()?);
-    let mut home = Household::new(&[(".", &packages)])?;
+    let packages = prepare();
+    let mut home = Household::new(&[(".", packages)])?;
     chapter(&mut home, "the first day", first_day)?;
     chapter(&mut home, "a proxy that forgets a header", careless_proxy)?;
     chapter(&mut home, "new secrets", new_secrets)?;
@@ -39,11 +37,29 @@ fn a_single_server_survives_its_first_year() -> Result<()> {
     chapter(&mut home, "a new address", new_address)?;
     chapter(&mut home, "a full disk", full_disk)?;
     chapter(&mut home, "a failed backup", failed_backup)?;
-    chapter(&mut home, "a dead SD card", |home| dead_card(home, &packages))?;
-    drop(home);
+    chapter(&mut home, "a dead SD card", |home| dead_card(home, packages))
+}
 
-    let mut home = Household::new(&[(".", &released), ("new", &packages)])?;
+/// This chapter needs a machine that has begun with the release, so it runs beside the others.
+#[test]
+fn it_is_upgraded_from_the_package_of_0_3_0() -> Result<()> {
+    let (packages, released) = (prepare(), V0_3.packages()?);
+    let mut home = Household::new(&[(".", &released), ("new", packages)])?;
     chapter(&mut home, "the upgrade from 0.3.0", upgrade)
+}
+
+/// Installs Debian and builds the packages, once for both tests. Returns the folder of the packages.
+fn prepare() -> &'static Path {
+    static PACKAGES: OnceLock<PathBuf> = OnceLock::new();
+    if !cfg!(target_arch = "x86_64") || !rustix::process::geteuid().is_root() {
+        skip::test("the virtual machine needs root, and packages for amd64");
+    }
+    PACKAGES.get_or_init(|| {
+        card::system().unwrap();
+        // A build beside a running machine would slow that down.
+        V0_3.packages().unwrap();
+        packages::build()
+    })
 }
 
 fn chapter(home: &mut Household, title: &str, events: impl FnOnce(&mut Household) -> Result<()>) -> Result<()> {
@@ -53,7 +69,7 @@ fn chapter(home: &mut Household, title: &str, events: impl FnOnce(&mut Household
     println!("==> {title} took {:.0?}. The phone has got:\n{}", start.elapsed(), &home.router.messages()[before..]);
     result.map_err(|error| {
         // The command prints its output, unless the machine is dead.
-        let _ = home.pi.run("sudo journalctl --boot --lines=100 --unit='lictor*'; lictor status");
+        let _ = home.pi.run("sudo journalctl --boot --lines=60 --unit=lictor; lictor status");
         format!("{title}: {error}").into()
     })
 }
@@ -63,11 +79,10 @@ fn first_day(home: &mut Household) -> Result<()> {
     let pi = &home.pi;
     pi.run(ADD_PUMP)?;
     pi.run("lictor silence printer -until=30d -reason=toner && lictor kv put colour blue && lictor acl on-call alice")?;
+    // The power cuts of a whole year come within an hour.
+    pi.run("for board in oven pump; do lictor silence $board -problem=restarts -until=30d -reason=storms; done")?;
     // The server's own agent has this service, so no snapshot can restore it.
-    pi.run(
-        "token=$(lictor acl token create -service-identity=web | sed -n 's/^SecretID: *//p')
-         lictor services register -token=$token -name=web -port=80 -tcp",
-    )?;
+    pi.run("lictor services register -name=web -port=80 -tcp")?;
     pi.write("/etc/lictor/ui.hcl", &section("docs/on-call.md", Some("Give the web UI an address"))?[0].text)?;
     pi.run("sudo lictor notify setup -after=10s && sync")?;
     home.recovers()
@@ -93,7 +108,7 @@ fn new_secrets(home: &mut Household) -> Result<()> {
     home.pi.run("cp $OWN/cluster/management-token old-token")?;
     home.follow("docs/single-server.md", Some("Change the management token"))?;
     wait::holds("the revocation", Duration::from_secs(40), || {
-        home.pi.fails("lictor kv get -token-file=old-token colour", "…ACL not found…")
+        home.pi.fails("lictor kv get -token-file=old-token colour", "…403…")
     })?;
     home.follow("docs/single-server.md", Some("Change the gossip key"))?;
     home.recovers()
@@ -136,7 +151,6 @@ fn new_address(home: &mut Household) -> Result<()> {
     const NAMED: &str = "address critical server-1 …10.0.0.1…10.0.0.7…";
     let before = home.now();
     home.router.lease("10.0.0.7")?;
-    home.pi.run("sudo networkctl renew 2")?;
     home.pi.shows("lictor status", NAMED)?;
     home.receives(before, "CRITICAL address on server-1…")?;
     // Nobody is at home, and the server must go on after a reboot.
@@ -155,7 +169,7 @@ fn new_address(home: &mut Household) -> Result<()> {
 fn full_disk(home: &mut Household) -> Result<()> {
     let before = home.now();
     home.pi.run("sudo fallocate --length=2G /var/film || sudo dd if=/dev/zero of=/var/rest bs=4k || true")?;
-    home.pi.shows("head -c 400000 /dev/urandom | lictor kv put large -; lictor status", "disk full critical…")?;
+    home.pi.shows("head -c 400000 /dev/urandom | lictor kv put large - || lictor status", "disk full critical…")?;
     home.receives(before, "CRITICAL disk full…")?;
     home.pi.fails("sudo systemctl start lictor-backup", "")?;
     home.pi.run("sudo rm /var/film /var/rest")?;
@@ -189,7 +203,7 @@ fn dead_card(home: &mut Household, packages: &Path) -> Result<()> {
     home.recovers()?;
     home.has_inventory(&inventory)?;
     home.pi.prints("lictor history nas", "…critical…")?;
-    home.pi.fails("lictor kv get -token-file=old-token colour", "…ACL not found…")
+    home.pi.fails("lictor kv get -token-file=old-token colour", "…403…")
 }
 
 fn upgrade(home: &mut Household) -> Result<()> {
@@ -202,7 +216,7 @@ fn upgrade(home: &mut Household) -> Result<()> {
     first_day(home)?;
     let inventory = home.inventory()?;
 
-    home.pi.run("sudo apt install --yes ./new/*.deb")?;
+    home.pi.run("sudo apt install ./new/*.deb")?;
     home.pi.shows("lictor status", "…Run `sudo lictor setup` once…")?;
     home.outage()?;
     home.pi.run("sudo systemctl start lictor-backup && sudo lictor setup")?;

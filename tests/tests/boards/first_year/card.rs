@@ -23,6 +23,7 @@ echo raspberrypi > /etc/hostname
 echo '127.0.0.1 localhost raspberrypi' > /etc/hosts
 echo 'nameserver 10.0.0.254' > /etc/resolv.conf
 printf '[Match]\nType=ether\n[Network]\nDHCP=ipv4\n[DHCPv4]\nClientIdentifier=mac\n' > /etc/systemd/network/lan.network
+echo 'APT::Get::Assume-Yes "true";' > /etc/apt/apt.conf.d/yes
 systemctl enable systemd-networkd
 systemctl mask apt-daily.timer apt-daily-upgrade.timer
 rm -rf /etc/apt/sources.list /var/lib/apt/lists/* /var/cache/apt/archives/*.deb"#;

@@ -20,7 +20,7 @@ use super::{
 };
 
 /// Prints what the user has set up, without times and without what a new machine may change.
-const INVENTORY: &str = r#"lictor status | grep -v '^Versions' | sed 's/(in [^)]*)//'
+const INVENTORY: &str = r#"lictor status | grep -v -e ^Versions -e restart
 lictor catalog nodes | awk '{ print $1, $(NF - 1) }'
 lictor catalog nodes -node-meta=site:cabin
 lictor services list

@@ -30,8 +30,9 @@ impl Machine {
     pub fn boot(router: &Router, clock: SystemTime) -> Result<Self> {
         let system = card::system()?.display().to_string();
         let date = format!("$(date --utc --date=@{} +%FT%T)", clock.duration_since(SystemTime::UNIX_EPOCH)?.as_secs());
-        // systemd replaces a date before its own release, unless that is on the command line.
-        let forced = if clock == SystemTime::UNIX_EPOCH { "systemd.clock-usec=1000000" } else { "" };
+        // systemd replaces a date before its own release, unless that is on the command line. Linux refuses a time
+        // before its own boot.
+        let forced = if clock == SystemTime::UNIX_EPOCH { "systemd.clock-usec=3600000000" } else { "" };
         let line = format!(
             "exec qemu-system-x86_64 -nodefaults -display none -serial stdio -accel kvm -accel tcg -smp 2 -m 1024 \
              -rtc base={date} -kernel '{system}/vmlinuz' -initrd '{system}/initrd.img' \
@@ -46,6 +47,10 @@ impl Machine {
         guest_agent.set_read_timeout(Some(TIMEOUT))?;
         let machine = Machine { qemu, guest_agent };
         machine.call("guest-ping", &json!({}))?;
+        let shown = Duration::from_secs(machine.run("date +%s")?.trim().parse()?);
+        wait::check(SystemTime::UNIX_EPOCH + shown < clock + Duration::from_secs(7200), || {
+            format!("the clock shows {shown:?}")
+        })?;
         Ok(machine)
     }
 

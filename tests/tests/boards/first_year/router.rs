@@ -50,7 +50,7 @@ impl Router {
     pub fn lease(&mut self, address: &str) -> Result<()> {
         let dnsmasq = format!(
             "dnsmasq --no-daemon --conf-file=/dev/null --interface=lan --no-resolv --no-hosts --no-ping --leasefile-ro \
-             --local=/sh/ --host-record=ntfy.sh,10.0.0.254 --dhcp-authoritative --dhcp-range={address},{address},1h"
+             --local=/sh/ --host-record=ntfy.sh,10.0.0.254 --dhcp-authoritative --dhcp-range={address},{address},2m"
         );
         self.start("dhcp", &dnsmasq)
     }
