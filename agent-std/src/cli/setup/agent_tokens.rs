@@ -8,12 +8,11 @@ use std::path::Path;
 use agent_base::text::uuid;
 
 use super::{
-    control, install,
+    backups, control, install,
     secrets::hash,
     server::{NAME, Server},
 };
 use crate::cli::{
-    acl::enable::rights,
     client::{Client, ClientError},
     cluster::folder,
     context::Context,
@@ -21,6 +20,11 @@ use crate::cli::{
 };
 
 const KEYS: &str = "lictor/agent-tokens/";
+
+/// Whether the cluster has such keys, as one of `setup` does.
+pub(in crate::cli) fn are_noted(client: &Client) -> bool {
+    noted(client).is_ok_and(|keys| !keys.is_empty())
+}
 
 /// Notes the tokens of all machines in the directory `cluster`, after they were activated.
 ///
@@ -42,6 +46,10 @@ pub(in crate::cli) fn remember(client: &Client, cluster: &Path) -> Result<(), St
 /// A file cannot be written, or the server does not start.
 pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
     let (client, cluster) = (server.connect(context, &server.management_token())?, server.home.cluster());
+    if noted(&client)?.is_empty() && backups::are_known(context, server)? {
+        // `setup` of 0.3.0 has activated the tokens of all machines, but has noted none.
+        remember(&client, &cluster)?;
+    }
     let noted = noted(&client)?;
     for machine in folder::machines(&cluster) {
         let path = folder::acl_file(&cluster, &machine);
@@ -49,7 +57,7 @@ pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) ->
         let before = credentials(&path, &name)?;
         let mut text = before.clone();
         for secret in secrets_of(&cluster, &machine)? {
-            if is_revoked(&client, &noted, &machine, &secret).map_err(failed)? {
+            if is_revoked(&client, &noted, &secret).map_err(failed)? {
                 text = text.replace(&secret, &uuid());
             }
         }
@@ -73,11 +81,9 @@ pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) ->
     Ok(())
 }
 
-fn is_revoked(client: &Client, noted: &[String], machine: &str, secret: &str) -> Result<bool, ClientError> {
+fn is_revoked(client: &Client, noted: &[String], secret: &str) -> Result<bool, ClientError> {
     match client.token_of(secret) {
         Ok(_) => Ok(false),
-        // 0.3.0 has noted nothing, but has created the machine's policy together with its tokens.
-        Err(ClientError::Status { status: 403, .. }) if noted.is_empty() => rights::has_policy(client, machine),
         Err(ClientError::Status { status: 403, .. }) => Ok(noted.contains(&key(secret))),
         Err(error) => Err(error),
     }

@@ -14,7 +14,7 @@ pub(in crate::cli) mod boards;
 mod mesh;
 mod place;
 mod refusals;
-pub(in crate::cli) mod rights;
+mod rights;
 
 use std::{
     path::Path,
@@ -138,7 +138,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             new.push(machine);
         }
     }
-    if Server::address_for(context, &folder).is_some() {
+    if Server::address_for(context, &folder).is_some() || agent_tokens::are_noted(&client) {
         agent_tokens::remember(&client, &folder)?;
     }
     let waiting: Vec<&Member> = members.iter().filter(|one| one.is_waiting()).collect();
