@@ -209,6 +209,9 @@ fn dead_card(home: &mut Household, packages: &Path) -> Result<()> {
 fn upgrade(home: &mut Household) -> Result<()> {
     const AS_COLLEAGUE: &str = "sudo --login --user=colleague";
     home.follow("docs/tutorial.md", Some("Before you start"))?;
+    // The unit of 0.3.0 needs this program. The machine has no procps, to show that later units do not.
+    home.pi.write("/bin/kill", "#!/bin/sh\nkill \"$@\"\n")?;
+    home.pi.run("sudo chmod 755 /bin/kill")?;
     // A colleague has tried Lictor without root before.
     let trial = "lictor setup && lictor kv put colour red && lictor device setup -board=emulated lamp && \
                  lictor device setup -stop lamp && lictor setup -stop";
