@@ -1,5 +1,5 @@
 //! The first year of a Raspberry Pi, with the Debian packages and the real systemd, sudo and DHCP. The owner follows the
-//! manual, and then one thing after the other goes wrong. After each, an outage of the NAS must reach the phone.
+//! manual, and then one thing after the other goes wrong. After each, an outage of a watched host must reach the phone.
 
 mod card;
 mod household;
@@ -77,8 +77,11 @@ fn chapter(home: &mut Household, title: &str, events: impl FnOnce(&mut Household
 fn first_day(home: &mut Household) -> Result<()> {
     home.follow("docs/tutorial.md", None)?;
     let pi = &home.pi;
+    for (name, address) in router::hosts().skip(1) {
+        pi.run(&format!("lictor services register -name={name} -address={address} -port=80 -http=/"))?;
+    }
     pi.run(ADD_PUMP)?;
-    pi.run("lictor silence printer -until=30d -reason=toner && lictor kv put colour blue && lictor acl on-call alice")?;
+    pi.run("lictor silence -service=printer -until=30d -reason=toner && lictor kv put colour blue && lictor acl on-call alice")?;
     // The power cuts of a whole year come within an hour.
     pi.run("for board in oven pump; do lictor silence $board -problem=restarts -until=30d -reason=storms; done")?;
     // The server's own agent has this service, so no snapshot can restore it.

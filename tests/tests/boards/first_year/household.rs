@@ -16,7 +16,7 @@ use agent_tests::{
 use super::{
     TIMEOUT, card,
     machine::{DISK, Machine},
-    router::Router,
+    router::{self, Router},
 };
 
 /// Prints what the user has set up, without times and without what a new machine may change.
@@ -35,6 +35,8 @@ curl -s -H 'X-Forwarded-For: 10.0.0.9' 127.0.0.1:8500/v1/catalog/nodes | head -c
 pub struct Household {
     pub pi: Machine,
     pub router: Router,
+    /// The number of outages so far.
+    outages: usize,
 }
 
 impl Household {
@@ -42,7 +44,7 @@ impl Household {
     pub fn new(packages: &[(&str, &Path)]) -> Result<Self> {
         let mut router = Router::new()?;
         router.lease("10.0.0.1")?;
-        Ok(Household { pi: new_machine(&router, packages)?, router })
+        Ok(Household { pi: new_machine(&router, packages)?, router, outages: 0 })
     }
 
     /// Replaces the machine by one with a new disk.
@@ -95,23 +97,24 @@ impl Household {
         wait::until("the alert", TIMEOUT, || has_lines(&self.router.messages()[since..], lines))
     }
 
-    /// The NAS fails and recovers. Both must reach the phone and DNS.
+    /// A host that is watched since the first day fails and recovers. Both must reach the phone.
     pub fn outage(&mut self) -> Result<()> {
-        const LOOKUP: &str = "dig @127.0.0.1 -p 8600 nas.service.consul";
-        self.pi.shows(LOOKUP, "nas.service.consul. … 10.0.0.2")?;
+        let (name, address) = router::hosts().nth(self.outages).ok_or("every host has had its outage")?;
+        self.outages += 1;
+        let lookup = format!("dig +noall +comments +answer @127.0.0.1 -p 8600 {name}.service.consul");
+        self.pi.shows(&lookup, &format!("{name}.service.consul. … {address}"))?;
         let before = self.now();
-        self.router.kill("nas")?;
-        self.receives(before, "CRITICAL nas…refused…")?;
-        self.pi.prints(LOOKUP, "…NXDOMAIN…")?;
-        let before = self.now();
-        self.router.start_nas()?;
-        self.receives(before, "RESOLVED nas…")
+        self.router.kill(&name)?;
+        self.receives(before, &format!("CRITICAL {name}…refused…"))?;
+        self.pi.prints(&lookup, "…NXDOMAIN…")?;
+        self.router.start_host(&name, &address)?;
+        self.receives(before, &format!("RESOLVED {name}…"))
     }
 
     /// Starts the emulated boards, which lose their power with the machine, and waits until nothing fails.
     pub fn recovers(&self) -> Result<()> {
         self.pi.shows("lictor status", "Servers 1 server-1 (leader)")?;
-        self.pi.run("lictor device setup oven pump")?;
+        self.pi.run("lictor device setup -timeout=3m oven pump")?;
         self.pi.shows("lictor status -check", "LICTOR OK…")
     }
 

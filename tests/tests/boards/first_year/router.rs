@@ -1,4 +1,4 @@
-//! The home network, in a namespace of its own: a router with DHCP and DNS, a NAS, a printer, and a mock of ntfy.sh.
+//! The home network, in a namespace of its own: a router with DHCP and DNS, a NAS, cameras, a printer, and a mock of ntfy.sh.
 
 use std::{
     collections::BTreeMap,
@@ -16,11 +16,18 @@ use super::output;
 /// Time after which the namespace ends, even if the test was killed.
 const LIFE: Duration = Duration::from_secs(2 * 3600);
 const NETWORK: &str = "ip link set lo up && ip tuntap add lan mode tap && ip link set lan up && \
-                       for host in 254 2 3; do ip address add 10.0.0.$host/24 dev lan; done";
+                       for host in 254 3; do ip address add 10.0.0.$host/24 dev lan; done";
+
+/// Returns the names and addresses of the NAS and the cameras. Each outage has its own host, because one that fails every few
+/// minutes is flapping, and gets fewer alerts.
+pub fn hosts() -> impl Iterator<Item = (String, String)> {
+    let cameras = (11..=22).map(|number| (format!("camera-{number}"), format!("10.0.0.{number}")));
+    [("nas".to_owned(), "10.0.0.2".to_owned())].into_iter().chain(cameras)
+}
 
 pub struct Router {
     /// By name. They are dropped before the namespace and the folder.
-    programs: BTreeMap<&'static str, Process>,
+    programs: BTreeMap<String, Process>,
     namespace: Process,
     folder: TempDir,
 }
@@ -38,12 +45,16 @@ impl Router {
         )?;
         router.start("ntfy", &NTFY.replace("127.0.0.1", "10.0.0.254"))?;
         router.start("printer", "python3 -m http.server --directory pages --bind 10.0.0.3 631")?;
-        router.start_nas()?;
+        for (name, address) in hosts() {
+            router.run(&format!("ip address add {address}/24 dev lan"))?;
+            router.start_host(&name, &address)?;
+        }
         Ok(router)
     }
 
-    pub fn start_nas(&mut self) -> Result<()> {
-        self.start("nas", "python3 -m http.server --directory pages --bind 10.0.0.2 80")
+    /// Starts the web server of one of the [`hosts()`].
+    pub fn start_host(&mut self, name: &str, address: &str) -> Result<()> {
+        self.start(name, &format!("python3 -m http.server --directory pages --bind {address} 80 2>/dev/null"))
     }
 
     /// Starts the DHCP and DNS server again. It has forgotten its leases, and hands out this address.
@@ -60,10 +71,10 @@ impl Router {
         fs::read_to_string(self.path("alerts")).unwrap_or_default()
     }
 
-    pub fn start(&mut self, name: &'static str, line: &str) -> Result<()> {
+    pub fn start(&mut self, name: &str, line: &str) -> Result<()> {
         self.kill(name)?;
         let process = Process::start(name, self.shell(&format!("exec {line}")), &self.path(&format!("{name}.log")))?;
-        self.programs.insert(name, process);
+        self.programs.insert(name.to_owned(), process);
         Ok(())
     }
 
