@@ -369,8 +369,9 @@ mod tests {
     fn it_is_known_which_modules_pack() {
         for module in MODULES {
             let path = root().join("tests/tests").join(module.area.name()).join(module.name);
-            let text = fs::read_to_string(path.with_extension("rs"));
-            let text = text.or_else(|_| fs::read_to_string(path.join("mod.rs"))).unwrap();
+            let parts = fs::read_dir(&path).into_iter().flatten().map(|entry| entry.unwrap().path());
+            let files = parts.chain([path.with_extension("rs")]);
+            let text: String = files.filter_map(|file| fs::read_to_string(file).ok()).collect();
             let packs = [r#".arg("package")"#, r#".args(["package""#].iter().any(|call| text.contains(call));
             assert_eq!(module.packs(), packs, "{}", module.name);
         }
