@@ -59,7 +59,7 @@ fn unknown_settings_get_the_nearest_one() {
 fn an_agent_that_is_missing_or_has_no_folder() {
     // Nothing listens at port 1 of the loopback address.
     let hint_without_agent = hint(&["members"], &[("CONSUL_HTTP_ADDR", "127.0.0.1:1")]);
-    assert!(hint_without_agent.starts_with("is an agent running there? `lictor agent -dev` starts one"));
+    assert!(hint_without_agent.starts_with("is an agent running there? `sudo lictor setup` makes"));
     assert!(hint(&["agent", "-bind=127.0.0.1", "-node=n"], &[]).contains("-data-dir=DIR"));
 }
 
