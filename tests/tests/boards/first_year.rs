@@ -8,9 +8,8 @@ mod packages;
 mod router;
 
 use std::{
-    path::{Path, PathBuf},
+    path::Path,
     process::{Command, Stdio},
-    sync::OnceLock,
     time::{Duration, Instant, SystemTime},
 };
 
@@ -26,8 +25,11 @@ const ADD_PUMP: &str = "lictor device setup -board=emulated -remote -site=cabin 
 
 #[test]
 fn a_single_server_survives_its_first_year() -> Result<()> {
-    let packages = prepare();
-    let mut home = Household::new(&[(".", packages)])?;
+    if !cfg!(target_arch = "x86_64") || !rustix::process::geteuid().is_root() {
+        skip::test("the virtual machine needs root, and packages for amd64");
+    }
+    let (packages, released) = (packages::build(), V0_3.packages()?);
+    let mut home = Household::new(&[(".", &packages)])?;
     chapter(&mut home, "the first day", first_day)?;
     chapter(&mut home, "a proxy that forgets a header", careless_proxy)?;
     chapter(&mut home, "new secrets", new_secrets)?;
@@ -37,29 +39,12 @@ fn a_single_server_survives_its_first_year() -> Result<()> {
     chapter(&mut home, "a new address", new_address)?;
     chapter(&mut home, "a full disk", full_disk)?;
     chapter(&mut home, "a failed backup", failed_backup)?;
-    chapter(&mut home, "a dead SD card", |home| dead_card(home, packages))
-}
+    chapter(&mut home, "a dead SD card", |home| dead_card(home, &packages))?;
+    // Two emulated machines at once would be too slow for the boards that they emulate.
+    drop(home);
 
-/// This chapter needs a machine that has begun with the release, so it runs beside the others.
-#[test]
-fn it_is_upgraded_from_the_package_of_0_3_0() -> Result<()> {
-    let (packages, released) = (prepare(), V0_3.packages()?);
-    let mut home = Household::new(&[(".", &released), ("new", packages)])?;
+    let mut home = Household::new(&[(".", &released), ("new", &packages)])?;
     chapter(&mut home, "the upgrade from 0.3.0", upgrade)
-}
-
-/// Installs Debian and builds the packages, once for both tests. Returns the folder of the packages.
-fn prepare() -> &'static Path {
-    static PACKAGES: OnceLock<PathBuf> = OnceLock::new();
-    if !cfg!(target_arch = "x86_64") || !rustix::process::geteuid().is_root() {
-        skip::test("the virtual machine needs root, and packages for amd64");
-    }
-    PACKAGES.get_or_init(|| {
-        card::system().unwrap();
-        // A build beside a running machine would slow that down.
-        V0_3.packages().unwrap();
-        packages::build()
-    })
 }
 
 fn chapter(home: &mut Household, title: &str, events: impl FnOnce(&mut Household) -> Result<()>) -> Result<()> {
@@ -140,6 +125,9 @@ fn wrong_clock(home: &mut Household, clock: SystemTime) -> Result<()> {
     home.power_cut(clock)?;
     home.pi.shows("lictor status", "clock warning server-1 …behind…")?;
     home.receives(before, "WARNING clock on server-1…")?;
+    if clock == SystemTime::UNIX_EPOCH {
+        home.pi.fails("lictor tls ca create", "…clock shows 1970…")?;
+    }
     home.outage()?;
     let before = home.now();
     home.pi.run("sudo systemctl stop nginx")?;
@@ -175,8 +163,16 @@ fn full_disk(home: &mut Household) -> Result<()> {
     home.pi.shows("head -c 400000 /dev/urandom | lictor kv put large - || lictor status", "disk full critical…")?;
     home.receives(before, "CRITICAL disk full…")?;
     home.pi.fails("sudo systemctl start lictor-backup", "")?;
+    // The catalog cannot take this outage until there is space again.
+    let (host, address) = home.next_host()?;
+    home.router.kill(&host)?;
+    wait::holds("the warning", Duration::from_secs(20), || {
+        home.pi.prints("lictor status || true", "…all other states may be out of date…")
+    })?;
     home.pi.run("sudo rm /var/film /var/rest")?;
     home.receives(before, "RESOLVED disk full…")?;
+    home.receives(before, &format!("CRITICAL {host}…"))?;
+    home.router.start_host(&host, &address)?;
     home.pi.run("sudo systemctl start lictor-backup")?;
     home.recovers()
 }

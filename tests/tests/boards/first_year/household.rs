@@ -97,10 +97,16 @@ impl Household {
         wait::until("the alert", TIMEOUT, || has_lines(&self.router.messages()[since..], lines))
     }
 
+    /// Returns the name and the address of a host that has had no outage yet.
+    pub fn next_host(&mut self) -> Result<(String, String)> {
+        let host = router::hosts().nth(self.outages).ok_or("every host has had its outage")?;
+        self.outages += 1;
+        Ok(host)
+    }
+
     /// A host that is watched since the first day fails and recovers. Both must reach the phone.
     pub fn outage(&mut self) -> Result<()> {
-        let (name, address) = router::hosts().nth(self.outages).ok_or("every host has had its outage")?;
-        self.outages += 1;
+        let (name, address) = self.next_host()?;
         let lookup = format!("dig +noall +comments +answer @127.0.0.1 -p 8600 {name}.service.consul");
         self.pi.shows(&lookup, &format!("{name}.service.consul. … {address}"))?;
         let before = self.now();
