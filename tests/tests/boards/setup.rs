@@ -248,6 +248,22 @@ fn one_backup_restores_everything_and_a_failed_one_is_a_problem() {
 }
 
 #[test]
+fn a_new_server_waits_for_a_network_and_its_backups_repeat_without_systemd() {
+    on_a_machine(&[
+        run("ip address del 10.0.0.1/24 dev eth0"),
+        run("(lictor setup && echo finished) >said 2>&1 &"),
+        ShowsInstead("server-1", "cat said", "Waiting for an address"),
+        run("ip address add 10.0.0.1/24 dev eth0"),
+        ShowsInstead("server-1", "cat said", "finished"),
+        run("grep 'is running on 10.0.0.1' said"),
+        // The process checks once a minute whether a backup is due. None is, until the first one is old.
+        run("! timeout 30 sh -c 'until test -e $OWN/backups/lictor-000002-*.snap; do sleep 1; done'"),
+        run("touch --date='7 hours ago' $OWN/backups/*"),
+        ShowsInstead("server-1", "tar -tf $OWN/backups/lictor-000002-*.files.tar.gz", "cluster/gossip-key"),
+    ]);
+}
+
+#[test]
 fn a_server_waits_for_its_address_and_moves_to_that_of_a_virtual_machine() {
     on_a_machine(&[
         run("lictor setup && lictor setup -stop && ip address del 10.0.0.1/24 dev eth0"),

@@ -183,7 +183,7 @@ pub const MODULES: &[Module] = &[
     // It is only downloaded with `--long`.
     Module { name: "terraform", area: Cli, seconds: 40, alone: false, long: true },
     module("tls_peers", Peers, 15),
-    module("setup", Boards, 45),
+    module("setup", Boards, 70),
     module("tutorial", Boards, 85),
     // It builds the packages of two releases, and boots a virtual machine several times.
     Module { name: "first_year", area: Boards, seconds: 3600, alone: true, long: true },

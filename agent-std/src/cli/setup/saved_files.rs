@@ -272,6 +272,22 @@ mod tests {
     }
 
     #[test]
+    fn a_path_that_leaves_its_directory_is_refused() {
+        for name in ["config/../passwd", "/etc/passwd"] {
+            // `set_path` refuses such names.
+            let mut header = tar::Header::new_gnu();
+            header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+            header.set_size(0);
+            header.set_cksum();
+            let mut tar = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
+            tar.append(&header, io::empty()).unwrap();
+            let archive = tar.into_inner().unwrap().finish().unwrap();
+            let error = SavedFiles::decode(&archive[..]).err().unwrap();
+            assert_eq!(error.to_string(), format!("it has the unexpected entry {name:?}"));
+        }
+    }
+
+    #[test]
     fn a_file_that_cannot_be_saved_is_named_and_stops_no_other() {
         let home = tempfile::tempdir().unwrap();
         let path = |name: &str| home.path().join(name);
