@@ -71,6 +71,9 @@ test "$(lictor kv get colour)" = blue
 cmp new-token $OWN/cluster/management-token
 fails 403 lictor kv get -token-file=old-token colour
 lictor keyring -list | awk '/= \[/ { print $1 }' | uniq | cmp - new-key"#;
+/// Writes the token of the server's agent to the file `revoked`.
+const COPY_AGENT_TOKEN: &str =
+    "sed -n 's/^ *agent *= \"\\(.*\\)\"/\\1/p' $OWN/config/acl.hcl > revoked && test -s revoked";
 /// Deletes the token in the file `revoked`.
 const REVOKE: &str =
     "lictor acl token delete -id=$(lictor acl token read -self -token-file=revoked | sed -n 's/^AccessorID: *//p')";
@@ -189,10 +192,17 @@ fn notify_setup_can_be_interrupted_recognises_ntfy_and_outlasts_a_repair() {
         run(REVOKE),
         run("rm -r $OWN/cluster && lictor setup -restore=$OWN/backups && lictor kv get colour && lictor notify test"),
         run("fails 403 lictor snapshot save -token-file=revoked /dev/null"),
-        run("sed -n 's/^ *agent *= \"\\(.*\\)\"/\\1/p' $OWN/config/acl.hcl > revoked && test -s revoked"),
+        run(COPY_AGENT_TOKEN),
         run(REVOKE),
         run("lictor setup | grep 'was revoked' && fails 403 lictor acl token read -self -token-file=revoked"),
         ShowsInstead("server-1", "lictor status -check", "LICTOR OK"),
+        // Data from 0.3.0 does not say which tokens were active, and its owner may have turned backups off.
+        run("lictor kv delete -recurse lictor/agent-tokens/ && lictor acl policy delete -name=lictor-backup"),
+        run(COPY_AGENT_TOKEN),
+        run(REVOKE),
+        run(
+            "rm $OWN/cluster/backup-token && lictor setup && fails 403 lictor acl token read -self -token-file=revoked",
+        ),
         run(": > $OWN/cluster/server-1/acl.hcl && fails 'missing or empty' lictor setup"),
     ]);
 }

@@ -6,24 +6,35 @@
 use std::path::Path;
 
 use agent_base::text::uuid;
+use agent_store::acl_builtin::RESERVED;
+use serde_json::{Value, json};
 
 use super::{
-    backups, control, install,
+    control, install,
     secrets::hash,
     server::{NAME, Server},
 };
 use crate::cli::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, text},
     cluster::folder,
     context::Context,
     input::credentials,
 };
 
 const KEYS: &str = "lictor/agent-tokens/";
+/// The limit of a transaction.
+const MAX_OPERATIONS: usize = 64;
 
-/// Whether the cluster has such keys, as one of `setup` does.
-pub(in crate::cli) fn are_noted(client: &Client) -> bool {
-    noted(client).is_ok_and(|keys| !keys.is_empty())
+/// Whether the cluster has such keys, as one of `setup` does, and the token may read them.
+///
+/// # Errors
+/// There is no answer.
+pub(in crate::cli) fn are_noted(client: &Client) -> Result<bool, String> {
+    match noted(client) {
+        Ok(keys) => Ok(!keys.is_empty()),
+        Err(ClientError::BareStatus(403)) => Ok(false),
+        Err(error) => Err(failed(error)),
+    }
 }
 
 /// Notes the tokens of all machines in the directory `cluster`, after they were activated.
@@ -31,11 +42,16 @@ pub(in crate::cli) fn are_noted(client: &Client) -> bool {
 /// # Errors
 /// A file cannot be read, or a key cannot be written.
 pub(in crate::cli) fn remember(client: &Client, cluster: &Path) -> Result<(), String> {
-    let noted = noted(client)?;
+    let noted = noted(client).map_err(failed)?;
+    let mut writes = Vec::new();
     for machine in folder::machines(cluster) {
         for key in secrets_of(cluster, &machine)?.iter().map(|secret| key(secret)).filter(|key| !noted.contains(key)) {
-            client.put(&format!("/v1/kv/{key}"), &[], "").map_err(failed)?;
+            writes.push(json!({ "KV": { "Verb": "set", "Key": key } }));
         }
+    }
+    // After an interruption, a part of the first keys would look like all of them.
+    for transaction in writes.chunks(MAX_OPERATIONS) {
+        client.put_object("/v1/txn", &transaction.into()).map_err(failed)?;
     }
     Ok(())
 }
@@ -46,11 +62,13 @@ pub(in crate::cli) fn remember(client: &Client, cluster: &Path) -> Result<(), St
 /// A file cannot be written, or the server does not start.
 pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
     let (client, cluster) = (server.connect(context, &server.management_token())?, server.home.cluster());
-    if noted(&client)?.is_empty() && backups::are_known(context, server)? {
+    let is_old_data = !are_noted(&client)? && has_own_policies(&client).map_err(failed)?;
+    if is_old_data {
         // `setup` of 0.3.0 has activated the tokens of all machines, but has noted none.
         remember(&client, &cluster)?;
     }
-    let noted = noted(&client)?;
+    let cause = if is_old_data { "was revoked, or is newer than the cluster's data" } else { "was revoked" };
+    let noted = noted(&client).map_err(failed)?;
     for machine in folder::machines(&cluster) {
         let path = folder::acl_file(&cluster, &machine);
         let name = path.display().to_string();
@@ -66,12 +84,12 @@ pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) ->
         }
         if machine == NAME && !install::is_as_installed(server, "acl.hcl") {
             return Err(format!(
-                "A token of {NAME} was revoked, but {} was changed by hand. Copy it to {name}, and repeat this command",
+                "A token of {NAME} {cause}, but {} was changed by hand. Copy it to {name}, and repeat this command",
                 server.config_dir().join("acl.hcl").display()
             ));
         }
         folder::write(&path, &text)?;
-        context.say(&format!("A token of {machine} was revoked, so {name} has a new one."));
+        context.say(&format!("A token of {machine} {cause}, so {name} has a new one."));
         if machine == NAME {
             control::start(context, server)?;
         } else {
@@ -89,8 +107,14 @@ fn is_revoked(client: &Client, noted: &[String], secret: &str) -> Result<bool, C
     }
 }
 
-fn noted(client: &Client) -> Result<Vec<String>, String> {
-    Ok(client.find(&format!("/v1/kv/{KEYS}"), &[("keys", "")]).map_err(failed)?.unwrap_or_default())
+/// Whether there are other policies than the built-in ones. A cluster that is new, or has lost its data, has none.
+fn has_own_policies(client: &Client) -> Result<bool, ClientError> {
+    let policies: Vec<Value> = client.list("/v1/acl/policies", &[])?;
+    Ok(policies.iter().any(|policy| !text(policy, "ID").starts_with(RESERVED)))
+}
+
+fn noted(client: &Client) -> Result<Vec<String>, ClientError> {
+    Ok(client.find(&format!("/v1/kv/{KEYS}"), &[("keys", "")])?.unwrap_or_default())
 }
 
 fn secrets_of(cluster: &Path, machine: &str) -> Result<Vec<String>, String> {

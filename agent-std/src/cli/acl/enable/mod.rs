@@ -138,7 +138,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             new.push(machine);
         }
     }
-    if Server::address_for(context, &folder).is_some() || agent_tokens::are_noted(&client) {
+    if Server::address_for(context, &folder).is_some() || agent_tokens::are_noted(&client)? {
         agent_tokens::remember(&client, &folder)?;
     }
     let waiting: Vec<&Member> = members.iter().filter(|one| one.is_waiting()).collect();
