@@ -93,12 +93,13 @@ fn careless_proxy(home: &mut Household) -> Result<()> {
 
 /// The server has not restarted since `setup`, which would hide a secret that is only in its memory.
 fn new_secrets(home: &mut Household) -> Result<()> {
-    home.pi.run("cp $OWN/cluster/management-token old-token")?;
+    home.pi.run("cp $OWN/cluster/management-token old-token && cp $OWN/cluster/gossip-key old-key")?;
     home.follow("docs/single-server.md", Some("Change the management token"))?;
     wait::holds("the revocation", Duration::from_secs(40), || {
         home.pi.fails("lictor kv get -token-file=old-token colour", "…403…")
     })?;
     home.follow("docs/single-server.md", Some("Change the gossip key"))?;
+    home.pi.run("lictor keyring -list > keys && grep -Ff $OWN/cluster/gossip-key keys && ! grep -Ff old-key keys")?;
     home.recovers()
 }
 
@@ -173,6 +174,7 @@ fn full_disk(home: &mut Household) -> Result<()> {
     home.receives(before, "RESOLVED disk full…")?;
     home.receives(before, &format!("CRITICAL {host}…"))?;
     home.router.start_host(&host, &address)?;
+    home.receives(before, &format!("RESOLVED {host}…"))?;
     home.pi.run("sudo systemctl start lictor-backup")?;
     home.recovers()
 }
@@ -201,6 +203,7 @@ fn dead_card(home: &mut Household, packages: &Path) -> Result<()> {
     home.follow("docs/single-server.md", Some("Restore"))?;
     home.recovers()?;
     home.has_inventory(&inventory)?;
+    home.pi.prints("systemctl is-active lictor-backup.timer", "active")?;
     home.pi.prints("lictor history nas", "…critical…")?;
     home.pi.fails("lictor kv get -token-file=old-token colour", "…403…")
 }

@@ -19,18 +19,30 @@ use super::{
     router::{self, Router},
 };
 
-/// Prints what the user has set up, without times and without what a new machine may change.
+/// Prints what the user has set up, without times and without what a new machine may change. All tokens are on one line,
+/// and so are all keys, so that an additional one makes a difference.
 const INVENTORY: &str = r#"lictor status | grep -v -e ^Versions -e restart
 lictor catalog nodes | awk '{ print $1, $(NF - 1) }'
 lictor catalog nodes -node-meta=site:cabin
 lictor services list
-lictor acl token list | grep '^AccessorID' | sort
+lictor acl token list | grep '^AccessorID' | sort | xargs
 lictor kv get colour
-lictor keyring -list | grep '='
+lictor keyring -list | grep '= ' | xargs
 for name in oven.node pump.node nas.service printer.service web.service thermo.service thermo.service.cabin.site; do
   echo $name $(dig +short @127.0.0.1 -p 8600 $name.consul | sort)
 done
 curl -s -H 'X-Forwarded-For: 10.0.0.9' 127.0.0.1:8500/v1/catalog/nodes | head -c 60"#;
+/// Lines of every inventory. Two failures of a command would be equal too.
+const IN_INVENTORY: &str = "…printer … toner
+pump 10.0.0.…
+AccessorID: … AccessorID: …
+blue
+…= [1/1] …= [2/2]
+oven.node 10.0.0.…
+nas.service 10.0.0.2
+web.service 10.0.0.…
+thermo.service.cabin.site 10.0.0.…
+Permission denied…";
 
 pub struct Household {
     pub pi: Machine,
@@ -111,7 +123,7 @@ impl Household {
         self.pi.shows(&lookup, &format!("{name}.service.consul. … {address}"))?;
         let before = self.now();
         self.router.kill(&name)?;
-        self.receives(before, &format!("CRITICAL {name}…refused…"))?;
+        self.receives(before, &format!("CRITICAL {name}…refused…\nhttps://lictor.example.com/ui/…"))?;
         self.pi.prints(&lookup, "…NXDOMAIN…")?;
         self.router.start_host(&name, &address)?;
         self.receives(before, &format!("RESOLVED {name}…"))
@@ -126,7 +138,9 @@ impl Household {
 
     /// Returns `status`, the lists and DNS as text.
     pub fn inventory(&self) -> Result<String> {
-        self.pi.run(INVENTORY)
+        let inventory = self.pi.run(INVENTORY)?;
+        has_lines(&inventory, IN_INVENTORY)?;
+        Ok(inventory)
     }
 
     /// Checks that the inventory is the same as `before`, also after the agent's sync with the catalog.
