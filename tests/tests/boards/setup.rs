@@ -194,6 +194,7 @@ fn notify_setup_can_be_interrupted_recognises_ntfy_and_outlasts_a_repair() {
         run("fails 403 lictor snapshot save -token-file=revoked /dev/null"),
         run(COPY_AGENT_TOKEN),
         run(REVOKE),
+        run("fails 'would make it valid again' lictor acl enable"),
         run("lictor setup | grep 'was revoked' && fails 403 lictor acl token read -self -token-file=revoked"),
         ShowsInstead("server-1", "lictor status -check", "LICTOR OK"),
         // Data from 0.3.0 does not say which tokens were active, and its owner may have turned backups off.

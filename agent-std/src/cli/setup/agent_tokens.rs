@@ -10,7 +10,7 @@ use agent_store::acl_builtin::RESERVED;
 use serde_json::{Value, json};
 
 use super::{
-    control, install,
+    backups, control, install,
     secrets::hash,
     server::{NAME, Server},
 };
@@ -56,13 +56,35 @@ pub(in crate::cli) fn remember(client: &Client, cluster: &Path) -> Result<(), St
     Ok(())
 }
 
+/// Checks that no machine in the directory `cluster` has a revoked token.
+///
+/// # Errors
+/// The text names the first that has.
+pub(in crate::cli) fn refuse_revoked(context: &Context<'_>, client: &Client, cluster: &Path) -> Result<(), String> {
+    let noted = noted(client).map_err(failed)?;
+    for machine in folder::machines(cluster) {
+        for secret in secrets_of(cluster, &machine)? {
+            if is_revoked(client, &noted, &secret).map_err(failed)? {
+                return Err(format!(
+                    "A token of {machine} was revoked, and this command would make it valid again. Repeat `{} setup` on \
+                     {NAME} instead, which replaces it, and activates all tokens. Or replace the secrets in {} by new UUIDs",
+                    context.product.command(),
+                    folder::acl_file(cluster, &machine).display()
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Writes new secrets in place of the revoked ones, and restarts the server if one was its own.
 ///
 /// # Errors
 /// A file cannot be written, or the server does not start.
 pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
     let (client, cluster) = (server.connect(context, &server.management_token())?, server.home.cluster());
-    let is_old_data = !are_noted(&client)? && has_own_policies(&client).map_err(failed)?;
+    let is_old_data =
+        !are_noted(&client)? && (has_own_policies(&client).map_err(failed)? || backups::are_known(context, server)?);
     if is_old_data {
         // `setup` of 0.3.0 has activated the tokens of all machines, but has noted none.
         remember(&client, &cluster)?;

@@ -172,8 +172,10 @@ fn stop(context: &mut Context<'_>, server: &Server) -> Outcome {
 fn how_to_restore(context: &Context<'_>, server: &Server) -> String {
     format!(
         "The cluster knows nothing of its backups, so the server has probably lost its data. Restore your newest \
-         backup:\n\n    {}\n\nTo go on with the cluster as it is, delete {} instead.",
+         backup:\n\n    {}\n\nIf you have deleted the policy {} yourself, or to go on with the cluster as it is, delete {} \
+         instead. A cluster without its data has also forgotten which tokens of agents were revoked.",
         restore_command(context, server),
+        backups::POLICY,
         server.home.cluster().join(BACKUP_TOKEN).display()
     )
 }

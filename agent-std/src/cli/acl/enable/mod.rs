@@ -118,6 +118,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     manage(context, matches, &folder)?;
     // With the new token, all members are visible.
     let client = connect(context, matches, &folder)?;
+    let notes_tokens = Server::address_for(context, &folder).is_some() || agent_tokens::are_noted(&client)?;
+    if notes_tokens {
+        agent_tokens::refuse_revoked(context, &client, &folder)?;
+    }
     let mut members = agents(&client, &folder)?;
     boards::leave_out(&client, &mut members)?;
     let machines = machines(&client, &folder, &members)?;
@@ -138,7 +142,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             new.push(machine);
         }
     }
-    if Server::address_for(context, &folder).is_some() || agent_tokens::are_noted(&client)? {
+    if notes_tokens {
         agent_tokens::remember(&client, &folder)?;
     }
     let waiting: Vec<&Member> = members.iter().filter(|one| one.is_waiting()).collect();
