@@ -25,18 +25,27 @@ pub struct Report {
 
 /// Returns the problem that the `value` of a node's key means, if any.
 pub fn finding(node: &str, value: &[u8], now: UnixTime) -> Option<Finding> {
-    let text = match serde_json::from_slice(value) {
-        Ok(Report { error: Some(error), .. }) => {
+    let Ok(Report { time, error }) = serde_json::from_slice(value) else {
+        let text = format!("the result of the last backup is unknown, because the key {KEYS}{node} cannot be read");
+        return Some(Finding::new(ProblemKind::Backup, node, text));
+    };
+    let is_overdue = now.since(time) > OVERDUE;
+    let mut text = match error {
+        Some(error) => {
             format!("the last backup has failed: {}", one_line(&String::from_iter(error.chars().take(LONGEST_ERROR))))
         }
-        Ok(Report { time, .. }) if now.since(time) > OVERDUE => format!(
-            "there was no backup since {}, unless the clock was wrong. Repeat `lictor setup` there, or check lictor-backup.timer. If that machine \
-             should take no more backups, delete the key {KEYS}{node}",
+        None if is_overdue => format!(
+            "there was no backup since {}, unless the clock was wrong",
             GoTime::from_unix(Duration::from_secs(time.0 / 1000))
         ),
-        Ok(_) => return None,
-        Err(_) => format!("the result of the last backup is unknown, because the key {KEYS}{node} cannot be read"),
+        None => return None,
     };
+    if is_overdue {
+        text += &format!(
+            ". Check lictor-backup.timer and its token there, or repeat `lictor setup` if you have used that. If that machine \
+             should take no more backups, delete the key {KEYS}{node}"
+        );
+    }
     Some(Finding::new(ProblemKind::Backup, node, text))
 }
 
@@ -57,6 +66,7 @@ mod tests {
         assert_eq!(after(SAVED, 12), None);
         assert!(after(SAVED, 14).unwrap().starts_with("there was no backup since 2027-01-15T08:00:00Z,"));
         assert_eq!(after(FAILED, 0).unwrap(), "the last backup has failed: no space");
+        assert!(after(FAILED, 14).unwrap().ends_with("delete the key lictor/backups/pi"));
         assert!(after("", 0).unwrap().contains("unknown"));
     }
 }

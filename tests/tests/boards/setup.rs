@@ -238,6 +238,7 @@ fn one_backup_restores_everything_and_a_failed_one_is_a_problem() {
         run("lictor services register -name=web -port=8500 -tcp"),
         run(CHANGE_SECRETS),
         run("echo 'lictor { ui_url = \"https://lictor.lan\" }' > $OWN/config/ui.hcl"),
+        run("fails 'This failure sends no alert' lictor snapshot backup -token-file=old-token -report=server-1 ."),
         run("chmod 500 $OWN/backups && fails 'its backup has failed' lictor setup"),
         ShowsInstead("server-1", "lictor status", "the last backup has failed"),
         run("chmod 700 $OWN/backups && lictor setup && ! lictor status | grep backup"),

@@ -103,9 +103,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         }
     }
     let taken = job.take(context);
-    let reported = job.report(context, &taken);
-    taken?;
-    Ok(reported?)
+    match (job.report(context, &taken), taken) {
+        (Ok(()), Ok(_)) => Ok(()),
+        (Ok(()), Err(why)) | (Err(why), Ok(_)) => Err(why.into()),
+        (Err(unreported), Err(why)) => Err(format!("{why}\nThis failure sends no alert. {unreported}").into()),
+    }
 }
 
 /// The files that a new backup lacks, each with the reason, or why there is no new backup.
