@@ -151,8 +151,14 @@ impl<'a> Notifier<'a> {
         let mut outage = String::new();
         let found = match &status.leader {
             None => {
-                let (mut finding, servers) = (Finding::no_leader(), missing_leader::found(config, raft, members));
-                finding.text = format!("{}. Seen by {}: {servers}", finding.text, config.node_name);
+                let cause = match crate::own_address::missing(config) {
+                    Some(address) => {
+                        format!("its address {address} is gone. The other servers may still have a leader")
+                    }
+                    None => missing_leader::found(config, raft, members).to_string(),
+                };
+                let mut finding = Finding::no_leader();
+                finding.text = format!("{}. Seen by {}: {cause}", finding.text, config.node_name);
                 // Servers that cannot reach each other report the same outage, with the same ID.
                 let mut ids: Vec<String> = raft.servers().iter().map(|server| server.id.clone()).collect();
                 ids.sort();
