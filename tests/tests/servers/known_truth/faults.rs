@@ -1,6 +1,6 @@
 //! Disturbs the servers.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 use agent_tests::{Result, cluster::SETTLE_TIMEOUT, wait};
 
@@ -95,6 +95,10 @@ impl Run {
                 self.kill(victims)?;
                 self.pass(step.length / 2)?;
                 self.set_clocks(victims, 0)?;
+                if step.clock_step > 0 {
+                    // "If the clock was ahead, and was corrected while the agent was stopped, delete the file"
+                    victims.iter().try_for_each(|at| fs::remove_file(self.cluster.servers[*at].data("latest-time")))?;
+                }
                 self.start(victims)?;
             }
         }
