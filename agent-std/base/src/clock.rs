@@ -85,7 +85,7 @@ impl UnixTime {
 /// See [`behind`].
 static BEHIND: Mutex<Option<UnixTime>> = Mutex::new(None);
 
-/// If this machine's clock is known to be behind, returns the latest time that has certainly passed. Only servers know that.
+/// If this machine's clock is known to be behind, returns the latest time that has certainly passed. Only agents know that.
 pub fn behind() -> Option<UnixTime> {
     *lock(&BEHIND)
 }

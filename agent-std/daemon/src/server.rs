@@ -4,7 +4,6 @@ mod bootstrap_expect;
 mod findings;
 mod forgotten;
 mod former_node_id;
-mod latest_time;
 mod raft_servers;
 mod roll_call;
 mod unreported;
@@ -179,9 +178,6 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         Arc::new(move |ip| known.is_server_address(ip)),
     )?;
     let (mut tasks, servers, (news_out, news)) = (JoinSet::new(), servers_out.subscribe(), mpsc::channel(NEWS));
-    if let Some(data_dir) = &config.data_dir {
-        tasks.spawn(latest_time::follow(data_dir.clone(), security.clone()));
-    }
     tasks.spawn(crate::own_address::announce(&config, &handle));
     let names = (config.node_name.clone(), config.datacenter.clone());
     let proofs = Proofs::new(config.node_name.clone(), config.datacenter.clone(), raft.clone(), pool.clone());

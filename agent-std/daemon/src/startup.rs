@@ -115,6 +115,11 @@ impl Startup {
         let Startup { config, node_id, .. } = self;
         let (lan, lan_core) = lan::start(config, node_id, self.seed, lan, host, tasks).await?;
         tasks.spawn(super::certificate_end::announce(lan.clone(), self.security.clone()));
+        if let Some(data_dir) = &config.data_dir {
+            // A server announces its clock itself, because it also compares it with those of the others.
+            let announcer = (!config.server).then(|| Announcer::new(&lan));
+            tasks.spawn(super::latest_time::follow(data_dir.clone(), self.security.clone(), announcer));
+        }
         if let Some(obstacle) = config.mesh.obstacle {
             // These settings only change with a restart.
             Announcer::new(&lan).set([Announced::MeshOff(obstacle.key().to_owned())]).await;

@@ -26,7 +26,7 @@ pub enum ProblemKind {
     Split,
     /// The disk of a server is full.
     Disk,
-    /// The clock of a server differs from those of the others, or is behind a time that has passed.
+    /// The clock of a server differs from those of the others, or that of an agent is behind a time that has passed.
     Clock,
     /// The machine of a server does not have the server's address.
     Address,
@@ -173,7 +173,7 @@ pub enum Announced {
     BoardPortClosed,
     /// By how many seconds a server's clock is ahead of the other servers'.
     ClockOff(i64),
-    /// A server's clock is behind this time, which is known to have passed.
+    /// The agent's clock is behind this time, which is known to have passed.
     ClockBehind(GoTime),
     /// Why a board cannot register: the name of a [`SyncProblem`], or of one that only later firmware has.
     CannotRegister(String),
@@ -293,7 +293,6 @@ impl Announced {
                 | Self::BoardPortClosed
                 | Self::AddressGone { .. }
                 | Self::ClockOff(_)
-                | Self::ClockBehind(_)
                 | Self::NoHeartbeat(_)
                 | Self::MeshOff(_)
         )

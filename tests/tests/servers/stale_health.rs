@@ -1,6 +1,10 @@
 //! Neither a restart of an agent nor a restore makes a failed check healthy.
 
-use std::{fs, process::Command, time::Duration};
+use std::{
+    fs,
+    process::Command,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use agent_tests::{
     Result,
@@ -69,6 +73,39 @@ fn an_expired_ttl_stays_expired_until_its_next_report() -> Result<()> {
     agent.http.put("/v1/agent/check/pass/backup", "")?;
     assert_eq!(status_after_power_cut(&mut agent, -2)?, "passing");
     Ok(())
+}
+
+#[test]
+fn a_client_that_starts_in_1970_reports_its_checks_over_tls_and_names_its_clock() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    for line in ["tls ca create", "tls cert create -server", "tls cert create -client"] {
+        let output = Command::new(Program::Lictor.program()?).args(line.split(' ')).current_dir(&folder).output()?;
+        wait::check(output.status.success(), || format!("{output:?}"))?;
+    }
+    let settings = |role: &str| {
+        json!({
+            "ca_file": folder.path().join("consul-agent-ca.pem"),
+            "cert_file": folder.path().join(format!("dc1-{role}-consul-0.pem")),
+            "key_file": folder.path().join(format!("dc1-{role}-consul-0-key.pem")),
+            "verify_outgoing": true,
+            "checks": [{"name": "backup", "ttl": "1h", "status": "passing"}],
+        })
+    };
+    let network = Network::free(2)?;
+    let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings("server"))?;
+    server.ready()?;
+    let own = Own { clock: Some(Clock::new()?), ..Own::default() };
+    let mut client = Agent::start_by(own, network, 2, Program::Lictor, Role::Client(1), &settings("client"))?;
+    wait::until("the check", TIMEOUT, || server.shows_check(&client.name, "backup", "passing"))?;
+
+    let hours_since_1970 = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())? / HOUR_MILLIS;
+    status_after_power_cut(&mut client, -hours_since_1970)?;
+    wait::until("the warning", TIMEOUT, || {
+        let overview = server.http.get("/v1/internal/ui/overview")?.to_string();
+        wait::check(overview.contains("its clock is behind"), || overview)
+    })?;
+    client.http.put("/v1/agent/check/fail/backup", "")?;
+    wait::until("the failure", TIMEOUT, || server.shows_check(&client.name, "backup", "critical"))
 }
 
 #[test]

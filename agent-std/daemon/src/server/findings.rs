@@ -2,10 +2,7 @@
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use agent_base::{
-    clock,
-    model::{GoTime, SERF_HEALTH},
-};
+use agent_base::model::SERF_HEALTH;
 use agent_config::Settings;
 use agent_core::pool::MemberStatus;
 use agent_health::{Announced, Delivery, Finding, ProblemKind};
@@ -91,16 +88,11 @@ pub(super) async fn announce(server: Server, raft: Raft, members: Members, handl
         let disk = raft.is_disk_full().then_some(Announced::DiskFull);
         let leader = (looks >= LOOKS_WITHOUT_LEADER).then_some(Announced::NoLeader);
         let port = board_port::has_failed(&server).then_some(Announced::BoardPortClosed);
-        let clock = wrong_clock(&server);
+        // The clocks of other servers are better evidence than this server's own past.
+        let clock = server.clock_error().map(Announced::ClockOff).or_else(crate::latest_time::problem);
         announcer.set([disk, leader.or(port), clock].into_iter().flatten()).await;
         sleep(LOOK_INTERVAL).await;
     }
-}
-
-/// The clocks of other servers are better evidence than this server's own past.
-fn wrong_clock(server: &Server) -> Option<Announced> {
-    let off = server.clock_error().map(Announced::ClockOff);
-    off.or_else(|| Some(Announced::ClockBehind(GoTime::from_unix(Duration::from_secs(clock::behind()?.0 / 1000)))))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! Notices a clock that is behind, without another server to compare it with. A Raspberry Pi has no battery for its clock.
+//! Notices a clock that is behind, without another machine to compare it with. A Raspberry Pi has no battery for its clock.
 //!
 //! The file `latest-time` has a recent reading of the clock, as Unix seconds. A start before that time means that the clock is
-//! wrong. A step while the server runs is trusted, because that is how a clock is corrected.
+//! wrong. A step while the agent runs is trusted, because that is how a clock is corrected.
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -10,8 +10,11 @@ use agent_base::{
     model::GoTime,
     whole_file,
 };
+use agent_health::Announced;
 use agent_rpc::tls::Security;
 use tokio::{task::spawn_blocking, time::sleep};
+
+use crate::announcer::Announcer;
 
 /// The file in `data_dir`.
 const FILE: &str = "latest-time";
@@ -20,8 +23,8 @@ const TOLERANCE: Duration = Duration::from_secs(3600);
 /// Time between two readings of the clock.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps the file and [`clock::behind`] up to date. It never ends by itself.
-pub(super) async fn follow(data_dir: PathBuf, security: Security) {
+/// Keeps the file, [`clock::behind`] and the tag of `announcer` up to date. It never ends by itself.
+pub(super) async fn follow(data_dir: PathBuf, security: Security, announcer: Option<Announcer>) {
     let mut file = TimeFile::open(data_dir.join(FILE));
     loop {
         let certified = security.current().certificate_start().unwrap_or_default();
@@ -33,8 +36,17 @@ pub(super) async fn follow(data_dir: PathBuf, security: Security) {
             log::warn!("this machine's clock is behind: it is at least {time}. Set it, for example with NTP");
         }
         clock::set_behind(behind);
+        if let Some(announcer) = &announcer {
+            announcer.set(problem()).await;
+        }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns what to announce if the clock is behind.
+pub(super) fn problem() -> Option<Announced> {
+    let seconds = clock::behind()?.since(UnixTime::ZERO).as_secs();
+    Some(Announced::ClockBehind(GoTime::from_unix(Duration::from_secs(seconds))))
 }
 
 struct TimeFile {
@@ -98,7 +110,7 @@ mod tests {
         assert_eq!([TODAY + WEEK, TODAY].map(|now| file.check(now, UnixTime::EARLIEST)), [None, None]);
         assert_eq!(fs::read_to_string(&file.path).unwrap(), FIXTURE);
 
-        // The clock is corrected while the server is stopped.
+        // The clock is corrected while the agent is stopped.
         file.check(TODAY + WEEK, UnixTime::EARLIEST);
         let mut file = start();
         assert_eq!(file.check(TODAY, UnixTime::EARLIEST), Some(TODAY + WEEK));
