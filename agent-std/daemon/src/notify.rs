@@ -151,14 +151,11 @@ impl<'a> Notifier<'a> {
         let mut outage = String::new();
         let found = match &status.leader {
             None => {
-                let cause = match crate::own_address::missing(config) {
-                    Some(address) => {
-                        format!("its address {address} is gone. The other servers may still have a leader")
-                    }
-                    None => missing_leader::found(config, raft, members).to_string(),
-                };
-                let mut finding = Finding::no_leader();
-                finding.text = format!("{}. Seen by {}: {cause}", finding.text, config.node_name);
+                let (mut finding, servers) = (Finding::no_leader(), missing_leader::found(config, raft, members));
+                finding.text = format!("{}. Seen by {}: {servers}", finding.text, config.node_name);
+                if let Some(address) = lost_address(&self.parts) {
+                    finding.text += &format!(". Its address {address} is gone, so the others may still have a leader");
+                }
                 // Servers that cannot reach each other report the same outage, with the same ID.
                 let mut ids: Vec<String> = raft.servers().iter().map(|server| server.id.clone()).collect();
                 ids.sort();
@@ -226,4 +223,13 @@ async fn while_leading(server: &Server, delivery: impl Future<Output = Delivered
         Poll::Ready(Err(Failure { cause: DeliveryError::Unknown, text, is_sent: false, retry_after: None }))
     })
     .await
+}
+
+/// Returns the address that this server announces as lost.
+fn lost_address(Parts { config, members, .. }: &Parts) -> Option<std::net::IpAddr> {
+    let own = members.servers(&config.datacenter).into_iter().find(|member| member.name == config.node_name)?;
+    Announced::of(&own).find_map(|announced| match announced {
+        Announced::AddressGone { missing, .. } => Some(missing),
+        _ => None,
+    })
 }

@@ -32,9 +32,10 @@ pub(super) async fn wait(config: &Settings, signals: &mut Signals) -> Result<(),
     if config.dev {
         return Ok(());
     }
+    let addresses = listened_at(config);
     let mut deadline = Instant::now() + TIMEOUT;
     let mut named = None;
-    while let Some(missing) = missing(config) {
+    while let Some(missing) = first_missing(&addresses) {
         if named.replace(missing) != Some(missing) {
             let text = format!("Waiting for the address {missing}, which this machine does not have");
             log::warn!("{text}");
@@ -82,11 +83,6 @@ pub(super) fn announce(config: &Settings, handle: &Handle<AgentKind>) -> impl Fu
             sleep(POLL_INTERVAL).await;
         }
     }
-}
-
-/// Returns an address at which the agent listens, although the machine does not have it.
-pub(super) fn missing(config: &Settings) -> Option<IpAddr> {
-    first_missing(&listened_at(config))
 }
 
 fn first_missing(addresses: &BTreeSet<IpAddr>) -> Option<IpAddr> {
