@@ -201,6 +201,7 @@ fn notify_setup_can_be_interrupted_recognises_ntfy_and_outlasts_a_repair() {
         run("lictor kv delete -recurse lictor/agent-tokens/ && lictor acl policy delete -name=lictor-backup"),
         run(COPY_AGENT_TOKEN),
         run(REVOKE),
+        run("fails 'would make it valid again' lictor acl enable"),
         run(
             "rm $OWN/cluster/backup-token && lictor setup && fails 403 lictor acl token read -self -token-file=revoked",
         ),

@@ -15,6 +15,7 @@ use super::{
     server::{NAME, Server},
 };
 use crate::cli::{
+    acl::enable::rights::has_policy,
     client::{Client, ClientError, text},
     cluster::folder,
     context::Context,
@@ -24,6 +25,11 @@ use crate::cli::{
 const KEYS: &str = "lictor/agent-tokens/";
 /// The limit of a transaction.
 const MAX_OPERATIONS: usize = 64;
+
+/// Whether `setup` has created the directory `cluster`, or the one from which it was copied.
+pub(in crate::cli) fn is_of_setup(cluster: &Path) -> bool {
+    cluster.join(NAME).join(super::FILE).exists()
+}
 
 /// Whether the cluster has such keys, as one of `setup` does, and the token may read them.
 ///
@@ -61,13 +67,15 @@ pub(in crate::cli) fn remember(client: &Client, cluster: &Path) -> Result<(), St
 /// # Errors
 /// The text names the first that has.
 pub(in crate::cli) fn refuse_revoked(context: &Context<'_>, client: &Client, cluster: &Path) -> Result<(), String> {
-    let noted = noted(client).map_err(failed)?;
+    let has_keys = are_noted(client)?;
     for machine in folder::machines(cluster) {
+        // In data from 0.3.0, only its policy tells a machine that was activated from a new one.
+        let was_active = !has_keys && has_policy(client, &machine).map_err(failed)?;
         for secret in secrets_of(cluster, &machine)? {
-            if is_revoked(client, &noted, &secret).map_err(failed)? {
+            if is_unknown(client, &secret)? && (is_noted(client, &secret)? || was_active) {
                 return Err(format!(
                     "A token of {machine} was revoked, and this command would make it valid again. Repeat `{} setup` on \
-                     {NAME} instead, which replaces it, and activates all tokens. Or replace the secrets in {} by new UUIDs",
+                     {NAME} instead, which replaces it, and activates all tokens. If {} is a copy, update it afterwards",
                     context.product.command(),
                     folder::acl_file(cluster, &machine).display()
                 ));
@@ -90,14 +98,13 @@ pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) ->
         remember(&client, &cluster)?;
     }
     let cause = if is_old_data { "was revoked, or is newer than the cluster's data" } else { "was revoked" };
-    let noted = noted(&client).map_err(failed)?;
     for machine in folder::machines(&cluster) {
         let path = folder::acl_file(&cluster, &machine);
         let name = path.display().to_string();
         let before = credentials(&path, &name)?;
         let mut text = before.clone();
         for secret in secrets_of(&cluster, &machine)? {
-            if is_revoked(&client, &noted, &secret).map_err(failed)? {
+            if is_unknown(&client, &secret)? && is_noted(&client, &secret)? {
                 text = text.replace(&secret, &uuid());
             }
         }
@@ -121,12 +128,17 @@ pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) ->
     Ok(())
 }
 
-fn is_revoked(client: &Client, noted: &[String], secret: &str) -> Result<bool, ClientError> {
+fn is_unknown(client: &Client, secret: &str) -> Result<bool, String> {
     match client.token_of(secret) {
         Ok(_) => Ok(false),
-        Err(ClientError::Status { status: 403, .. }) => Ok(noted.contains(&key(secret))),
-        Err(error) => Err(error),
+        Err(ClientError::Status { status: 403, .. }) => Ok(true),
+        Err(error) => Err(failed(error)),
     }
+}
+
+/// Reads the key itself, because a list hides those that the client's token may not read.
+fn is_noted(client: &Client, secret: &str) -> Result<bool, String> {
+    Ok(client.find_object(&format!("/v1/kv/{}", key(secret))).map_err(failed)?.is_some())
 }
 
 /// Whether there are other policies than the built-in ones. A cluster that is new, or has lost its data, has none.
@@ -149,7 +161,7 @@ fn key(secret: &str) -> String {
 }
 
 fn failed(error: ClientError) -> String {
-    format!("Error checking the tokens of the agents: {error}")
+    format!("Error checking the tokens of the agents, and their keys in {KEYS}: {error}")
 }
 
 #[cfg(test)]

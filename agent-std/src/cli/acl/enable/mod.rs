@@ -14,7 +14,7 @@ pub(in crate::cli) mod boards;
 mod mesh;
 mod place;
 mod refusals;
-mod rights;
+pub(in crate::cli) mod rights;
 
 use std::{
     path::Path,
@@ -118,7 +118,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     manage(context, matches, &folder)?;
     // With the new token, all members are visible.
     let client = connect(context, matches, &folder)?;
-    let notes_tokens = Server::address_for(context, &folder).is_some() || agent_tokens::are_noted(&client)?;
+    let notes_tokens = agent_tokens::is_of_setup(&folder) || agent_tokens::are_noted(&client)?;
     if notes_tokens {
         agent_tokens::refuse_revoked(context, &client, &folder)?;
     }

@@ -128,6 +128,14 @@ fn give_gateway(client: &Client, name: &str) -> Result<(), String> {
     put_policy(client, &format!("agent-{}", policy_name(name)), &format!("{name}: the agent itself"), rules)
 }
 
+/// Whether the cluster has the policy of a machine's agent.
+///
+/// # Errors
+/// The policies cannot be read.
+pub(in crate::cli) fn has_policy(client: &Client, machine: &str) -> Result<bool, ClientError> {
+    Ok(policy_path(client, &format!("agent-{}", policy_name(machine)))?.is_some())
+}
+
 /// Names the gateways that only get the rights for the services that their devices have now.
 pub(super) fn gateway_refusals(client: &Client, folder: &Path) -> Result<Option<String>, String> {
     let gateways = client
