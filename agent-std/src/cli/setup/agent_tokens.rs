@@ -68,13 +68,14 @@ pub(in crate::cli) fn remember(client: &Client, cluster: &Path) -> Result<(), St
 /// The text names the first that has.
 pub(in crate::cli) fn refuse_revoked(context: &Context<'_>, client: &Client, cluster: &Path) -> Result<(), String> {
     let has_keys = are_noted(client)?;
+    let cause = cause(!has_keys);
     for machine in folder::machines(cluster) {
         // In data from 0.3.0, only its policy tells a machine that was activated from a new one.
         let was_active = !has_keys && has_policy(client, &machine).map_err(failed)?;
         for secret in secrets_of(cluster, &machine)? {
             if is_unknown(client, &secret)? && (is_noted(client, &secret)? || was_active) {
                 return Err(format!(
-                    "A token of {machine} was revoked, and this command would make it valid again. Repeat `{} setup` on \
+                    "A token of {machine} {cause}, and this command would make it valid again. Repeat `{} setup` on \
                      {NAME} instead, which replaces it, and activates all tokens. If {} is a copy, update it afterwards",
                     context.product.command(),
                     folder::acl_file(cluster, &machine).display()
@@ -97,7 +98,7 @@ pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) ->
         // `setup` of 0.3.0 has activated the tokens of all machines, but has noted none.
         remember(&client, &cluster)?;
     }
-    let cause = if is_old_data { "was revoked, or is newer than the cluster's data" } else { "was revoked" };
+    let cause = cause(is_old_data);
     for machine in folder::machines(&cluster) {
         let path = folder::acl_file(&cluster, &machine);
         let name = path.display().to_string();
@@ -126,6 +127,11 @@ pub(super) fn replace_revoked(context: &mut Context<'_>, server: &mut Server) ->
         }
     }
     Ok(())
+}
+
+/// Says why the cluster does not know a token. Without keys, that is not certain.
+fn cause(is_old_data: bool) -> &'static str {
+    if is_old_data { "was revoked, or is newer than the cluster's data" } else { "was revoked" }
 }
 
 fn is_unknown(client: &Client, secret: &str) -> Result<bool, String> {
