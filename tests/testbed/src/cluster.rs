@@ -46,7 +46,7 @@ pub struct Own {
     pub clock: Option<Clock>,
     /// A host name. It cannot be combined with a clock.
     pub name: Option<Name>,
-    /// A disk for its data directory, which [`Agent::data`] then does not reach.
+    /// A disk for its data directory.
     pub disk: Option<Disk>,
 }
 
@@ -307,7 +307,8 @@ impl Agent {
 
     /// A file in its data directory.
     pub fn data(&self, file: &str) -> PathBuf {
-        self.folder.path().join("data").join(file)
+        let folder = self.disk().map_or_else(|| self.folder.path().to_owned(), Disk::outer_path);
+        folder.join("data").join(file)
     }
 
     /// Its DNS port.

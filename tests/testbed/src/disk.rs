@@ -47,6 +47,11 @@ impl Disk {
         self.mount_point.path()
     }
 
+    /// Where the test itself finds the disk.
+    pub fn outer_path(&self) -> PathBuf {
+        format!("/proc/{}/root{}", self.holder.id(), self.path().display()).into()
+    }
+
     /// A command that sees the disk.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
@@ -77,7 +82,7 @@ impl Disk {
     }
 
     fn ballast(&self) -> PathBuf {
-        format!("/proc/{}/root{}/ballast", self.holder.id(), self.path().display()).into()
+        self.outer_path().join("ballast")
     }
 }
 
