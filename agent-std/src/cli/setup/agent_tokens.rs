@@ -31,7 +31,7 @@ pub(in crate::cli) fn is_of_setup(cluster: &Path) -> bool {
     cluster.join(NAME).join(super::FILE).exists()
 }
 
-/// Whether the cluster has such keys, as one of `setup` does, and the token may read them.
+/// Whether the cluster has keys below [`KEYS`] that the client's token may read.
 ///
 /// # Errors
 /// There is no answer.
@@ -55,7 +55,7 @@ pub(in crate::cli) fn remember(client: &Client, cluster: &Path) -> Result<(), St
             writes.push(json!({ "KV": { "Verb": "set", "Key": key } }));
         }
     }
-    // After an interruption, a part of the first keys would look like all of them.
+    // A transaction writes the keys together, because the migration from 0.3.0 counts as done once any key exists.
     for transaction in writes.chunks(MAX_OPERATIONS) {
         client.put_object("/v1/txn", &transaction.into()).map_err(failed)?;
     }
@@ -70,7 +70,7 @@ pub(in crate::cli) fn refuse_revoked(context: &Context<'_>, client: &Client, clu
     let has_keys = are_noted(client)?;
     let cause = cause(!has_keys);
     for machine in folder::machines(cluster) {
-        // In data from 0.3.0, only its policy tells a machine that was activated from a new one.
+        // In data from 0.3.0, a machine counts as activated if the cluster has its policy.
         let was_active = !has_keys && has_policy(client, &machine).map_err(failed)?;
         for secret in secrets_of(cluster, &machine)? {
             if is_unknown(client, &secret)? && (is_noted(client, &secret)? || was_active) {
