@@ -23,7 +23,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{
-    context::Context, flags, hints::FailedRequest, http_agent::HttpAgent, member::Member, setup::server::Server,
+    context::Context, flags, hints::FailedRequest, http_agent::HttpAgent, member::Member, own_server::server::Server,
 };
 
 /// A configured client.
@@ -135,7 +135,7 @@ impl Client {
         };
         if let Some(server) = &own {
             // The user changes the management token by editing its file. `setup` reports an error here.
-            let _ = super::setup::secrets::remember(server);
+            let _ = super::own_server::secrets::remember(server);
         }
         let token = match (token(context, matches)?, own.map(|server| server.management_token())) {
             // The file is missing until `setup` has finished.

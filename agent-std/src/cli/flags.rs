@@ -1,7 +1,8 @@
 //! Functions that create flags, and the groups of flags that many commands share (groups H and S in cli.md §1).
 
-use std::{ffi::OsStr, path::PathBuf};
+use std::{ffi::OsStr, path::PathBuf, time::Duration};
 
+use agent_base::go_duration::parse_duration;
 use clap::{
     Arg, ArgAction, ArgMatches, Command,
     builder::{BoolishValueParser, PossibleValue, StringValueParser, TypedValueParser},
@@ -10,7 +11,7 @@ use serde::Serialize;
 
 use super::{
     context::{Context, Failure, Outcome},
-    setup::home::{check_agent, cluster_directory},
+    own_server::home::{check_agent, cluster_directory},
 };
 
 /// Heading of the flags for requests to an agent.
@@ -134,6 +135,22 @@ pub fn http_and_server(command: Command) -> Command {
             switch("stale", "Let any server answer, not only the leader. This is faster, but the data may be stale.")
                 .help_heading(HTTP),
         )
+}
+
+/// Adds groups H and S, and `-cluster` for its management token.
+pub fn http_and_cluster(command: Command) -> Command {
+    let help = "Use the management token in this directory from `cluster create`.";
+    http_and_server(command).arg(text("cluster", "directory", help))
+}
+
+/// Returns the value of a flag with a duration.
+///
+/// # Errors
+/// It is no duration, or shorter than a second.
+pub fn duration(matches: &ArgMatches, flag: &str, default: &str) -> Result<Duration, String> {
+    let text = value(matches, flag).unwrap_or(default);
+    let span = parse_duration(text).ok().map(|span| span.duration()).filter(|span| span.as_secs() > 0);
+    span.ok_or_else(|| format!("invalid value {text:?} for flag -{flag}: give at least 1s, such as {default}"))
 }
 
 /// Whether the boolean flag `name` was given and is true.

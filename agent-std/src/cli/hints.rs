@@ -21,7 +21,7 @@ use super::{
     context::{Context, Failure},
     http_agent::HttpAgent,
     member::Member,
-    setup::{secrets, server::Server},
+    own_server::{secrets, server::Server},
 };
 
 /// A file with a service.

@@ -13,7 +13,6 @@ use super::{
     CommandKind, Spec,
     client::{Client, ClientError},
     context::{Context, Outcome, too_many},
-    device::control::common_flags,
     flags,
     health::HIDDEN,
     local_time::{self, Direction},
@@ -32,7 +31,7 @@ pub(super) const SPEC: Spec = Spec {
             $ {cmd} history oven -since=30d",
     kind: CommandKind::Leaf {
         flags: |command| {
-            common_flags(command).args([
+            flags::http_and_cluster(command).args([
                 flags::format(),
                 flags::text(
                     "since",

@@ -11,10 +11,10 @@ use super::{
     CommandKind, Spec,
     client::Client,
     context::{Context, Failure, Outcome},
-    device::cluster_settings::gossip_keys,
+    device::cluster::cluster_settings::gossip_keys,
     flags,
     member::Member,
-    setup::{secrets, server::Server},
+    own_server::{secrets, server::Server},
 };
 
 const PATH: &str = "/v1/operator/keyring";

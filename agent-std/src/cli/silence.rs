@@ -14,7 +14,6 @@ use clap::ArgMatches;
 use super::{
     CommandKind, Spec,
     context::{Context, Outcome, too_many},
-    device::control::common_flags,
     flags,
     history::{connect, explain},
     local_time::{self, Direction},
@@ -37,7 +36,7 @@ pub(super) const SPEC: Spec = Spec {
             `{cmd} silence` or `{cmd} silence list` lists the silences.",
     kind: CommandKind::Leaf {
         flags: |command| {
-            common_flags(command).args([
+            flags::http_and_cluster(command).args([
                 flags::format(),
                 flags::text("site", "name", "Silence all nodes of this site instead of NODE, also those that join later."),
                 flags::text("service", "name", "Silence the checks of this service and of its sidecar: on NODE, or on all nodes."),

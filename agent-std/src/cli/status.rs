@@ -21,7 +21,7 @@ use super::{
     flags,
     health::versions_of,
     missing_servers,
-    setup::{address, server::Server},
+    own_server::{address, server::Server},
 };
 
 pub(super) const SPEC: Spec = Spec {

@@ -8,7 +8,6 @@ use crate::cli::{
     CommandKind, Spec,
     client::{Client, ClientError, text},
     context::{Context, Outcome, single},
-    device::control::common_flags,
     flags,
 };
 
@@ -20,7 +19,7 @@ pub(crate) const SPEC: Spec = Spec {
             alerts, and identifies and restarts boards. It can do nothing else. Each call creates another token, with \
             the policy lictor-on-call. The command needs acl:write.\n\n\
             $ {cmd} acl on-call alice",
-    kind: CommandKind::Leaf { flags: |command| common_flags(command).arg(flags::format()), run },
+    kind: CommandKind::Leaf { flags: |command| flags::http_and_cluster(command).arg(flags::format()), run },
     ours: true,
 };
 

@@ -8,9 +8,9 @@ use super::{Client, Timeout};
 use crate::cli::{
     cluster::{folder::MANAGEMENT, silently},
     context::Context,
-    device::files::Files,
+    files::Files,
     flags,
-    setup::server::Server,
+    own_server::server::Server,
 };
 
 /// Timeout of a request. The slowest one lists the gossip keys: in a pool of 10,000 members, it waits 16 s for answers.

@@ -23,7 +23,7 @@ use crate::cli::{
     context::{Context, Outcome, none},
     flags,
     input::credentials,
-    setup::{
+    own_server::{
         home::{check_agent, cluster_directory},
         server::Server,
     },

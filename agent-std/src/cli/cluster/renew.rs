@@ -16,7 +16,7 @@ use crate::cli::{
     CommandKind, Spec,
     context::{Context, Outcome, none},
     flags,
-    setup::home::cluster_directory,
+    own_server::home::cluster_directory,
     tls,
 };
 

@@ -11,7 +11,7 @@ use super::folder::{Config, MANAGEMENT};
 use crate::cli::{
     client::{Client, text},
     context::Context,
-    device::cluster_settings::gossip_keys,
+    device::cluster::cluster_settings::gossip_keys,
     flags,
     member::Member,
 };

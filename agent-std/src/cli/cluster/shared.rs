@@ -14,7 +14,7 @@ use super::{
     history::History,
     running::{self, Running},
 };
-use crate::cli::{context::Context, flags, keygen, setup::home::Home};
+use crate::cli::{context::Context, flags, keygen, own_server::home::Home};
 
 /// The settings that do not depend on the machine.
 pub(super) struct Cluster {

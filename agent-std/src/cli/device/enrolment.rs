@@ -19,14 +19,16 @@ use clap::ArgMatches;
 use serde_json::{Value, json};
 
 use super::{
-    board_acls::{self, BoardAcls, Undo, token_path},
-    cluster_settings::{self, Folder},
-    nodes::Nodes,
-    policy::{self, Needs},
-    provision::Board,
-    remote,
+    cluster::{
+        board_acls::{self, BoardAcls, Undo, token_path},
+        cluster_settings::{self, Folder},
+        nodes::Nodes,
+        policy::{self, Needs},
+        remote,
+    },
+    commands::provision::Board,
+    image::site::Wanted,
     revoked::{self, Revoked},
-    site::Wanted,
 };
 use crate::cli::{
     client::{Client, text},

@@ -3,7 +3,7 @@
 use agent_base::model::RaftConfigurationReply;
 use serde_json::Value;
 
-use super::board_acls::BoardAcls;
+use super::cluster::board_acls::BoardAcls;
 use crate::cli::client::Client;
 
 /// Returns the index at which the cluster was last restored from a snapshot. `None`: it never was, or does not say.

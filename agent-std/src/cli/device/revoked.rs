@@ -21,7 +21,7 @@ use agent_health::remote::{REVOKED_KEYS, revoked_key};
 use hyper::Method;
 use serde_json::Value;
 
-use super::board_acls::token_path;
+use super::cluster::board_acls::token_path;
 use crate::cli::{
     client::{Client, ClientError, text},
     context::Context,

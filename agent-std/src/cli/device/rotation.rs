@@ -6,12 +6,13 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::{
-    board_acls::{self, is_unconfirmed, token_path},
-    files, revoked,
+    cluster::board_acls::{self, is_unconfirmed, token_path},
+    revoked,
 };
 use crate::cli::{
     client::{Client, text},
     context::Context,
+    files,
 };
 
 /// The tokens of a board that is about to get a new one.

@@ -15,7 +15,7 @@ use crate::cli::{
     flags,
     input::{bounded, short},
     interrupt::Interrupt,
-    setup::{
+    own_server::{
         control,
         home::Home,
         install::{self, file_names},

@@ -6,25 +6,23 @@ use agent_base::text::uuid;
 use agent_health::backups::KEYS;
 use serde_json::{Value, json};
 
-use super::{
-    control::{self, systemctl},
-    home::Home,
-    install,
-    saved_files::SavedFiles,
-    secrets,
-    server::{NAME, Runner, Server},
-};
 use crate::cli::{
     client::{Client, ClientError, text},
     cluster::folder,
     context::Context,
     input::credentials,
     nested,
+    own_server::{
+        control::{self, systemctl},
+        home::Home,
+        install,
+        saved_files::SavedFiles,
+        secrets,
+        server::{BACKUP_POLICY, NAME, Runner, Server},
+    },
     snapshot::backup,
 };
 
-/// The name of the policy, and of the service in [`FORMER_CHECK`].
-pub(in crate::cli) const POLICY: &str = "lictor-backup";
 /// The description of the token.
 const DESCRIPTION: &str = "backups";
 /// The file with their token, in the cluster directory.
@@ -57,7 +55,7 @@ pub(super) fn are_known(context: &Context<'_>, server: &Server) -> Result<bool, 
 
 fn policy_id(client: &Client) -> Result<Option<String>, ClientError> {
     let policies: Vec<Value> = client.list("/v1/acl/policies", &[])?;
-    Ok(policies.iter().find(|policy| policy["Name"] == POLICY).map(|policy| text(policy, "ID").to_owned()))
+    Ok(policies.iter().find(|policy| policy["Name"] == BACKUP_POLICY).map(|policy| text(policy, "ID").to_owned()))
 }
 
 /// Makes backups repeat, once they have their token.
@@ -110,12 +108,12 @@ fn token(context: &Context<'_>, server: &Server) -> Result<String, String> {
         None => "/v1/acl/policy".to_owned(),
     };
     client
-        .put_object(&path, &json!({ "Name": POLICY, "Description": "Saves snapshots", "Rules": rules }))
+        .put_object(&path, &json!({ "Name": BACKUP_POLICY, "Description": "Saves snapshots", "Rules": rules }))
         .map_err(failed)?;
     let file = server.home.cluster().join(TOKEN);
     if let Some(secret) = secrets::current(server, TOKEN) {
         let is_usable = match client.token_of(&secret) {
-            Ok(token) => token["Policies"].as_array().into_iter().flatten().any(|link| link["Name"] == POLICY),
+            Ok(token) => token["Policies"].as_array().into_iter().flatten().any(|link| link["Name"] == BACKUP_POLICY),
             Err(ClientError::Status { status: 403, .. }) => false,
             Err(error) => return Err(failed(error)),
         };
@@ -125,7 +123,7 @@ fn token(context: &Context<'_>, server: &Server) -> Result<String, String> {
     }
     let secret = folder::secret(&file, || {
         let secret = uuid();
-        let token = json!({ "SecretID": secret, "Description": DESCRIPTION, "Policies": [{ "Name": POLICY }] });
+        let token = json!({ "SecretID": secret, "Description": DESCRIPTION, "Policies": [{ "Name": BACKUP_POLICY }] });
         client.put_object("/v1/acl/token", &token).map_err(failed)?;
         Ok(secret)
     })?;

@@ -2,20 +2,12 @@
 //!
 //! Each step finds out whether it is done, so a repeated command continues an interrupted one.
 
-pub(super) mod address;
-pub(super) mod agent_tokens;
-pub(super) mod backups;
-pub(super) mod control;
-pub(super) mod first_token;
-pub(super) mod home;
-pub(super) mod install;
+mod backups;
 mod own_services;
 mod plan;
 mod relocate;
 mod restore;
-pub(super) mod saved_files;
-pub(super) mod secrets;
-pub(super) mod server;
+mod revoked_tokens;
 
 use std::{
     fs,
@@ -27,17 +19,19 @@ use agent_base::os;
 use clap::ArgMatches;
 use serde_json::Value;
 
-use self::{
-    backups::TOKEN as BACKUP_TOKEN,
-    home::Home,
-    restore::Backup,
-    server::{NAME, Runner, Server},
-};
+use self::{backups::TOKEN as BACKUP_TOKEN, restore::Backup};
 use super::{
-    CommandKind, Spec, acl,
+    CommandKind, Spec,
+    acl::{self, enable::agent_tokens},
     cluster::{self, folder},
     context::{Context, Outcome},
     flags, nested,
+    own_server::{
+        address, control, first_token,
+        home::Home,
+        install, secrets,
+        server::{BACKUP_POLICY, NAME, Runner, SOCKET_FILE, Server},
+    },
     snapshot::backup,
     table::{columns, row},
 };
@@ -73,9 +67,6 @@ pub(super) const SPEC: Spec = Spec {
     },
     ours: true,
 };
-
-/// The config file that gives commands their way to the server. It is read first, so that the user's own settings count.
-const FILE: &str = "00-setup.hcl";
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
@@ -133,7 +124,7 @@ fn start(context: &mut Context<'_>, server: &mut Server, bind: Option<IpAddr>) -
 /// The steps that need a running server.
 fn complete(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
     check_token(context, server)?;
-    agent_tokens::replace_revoked(context, server)?;
+    revoked_tokens::replace(context, server)?;
     enable_acls(context, server)?;
     agent_tokens::remember(&server.connect(context, &server.management_token())?, &server.home.cluster())?;
     if server.home.cluster().join(BACKUP_TOKEN).exists() && !backups::are_known(context, server)? {
@@ -175,7 +166,7 @@ fn how_to_restore(context: &Context<'_>, server: &Server) -> String {
          backup:\n\n    {}\n\nIf you have deleted the policy {} yourself, or to go on with the cluster as it is, delete {} \
          instead. A cluster without its data has also forgotten which tokens of agents were revoked.",
         restore_command(context, server),
-        backups::POLICY,
+        BACKUP_POLICY,
         server.home.cluster().join(BACKUP_TOKEN).display()
     )
 }
@@ -208,7 +199,7 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
         ];
         nested::quietly(context, &cluster::create::SPEC, &args)?;
     }
-    if master.join(FILE).exists() {
+    if master.join(SOCKET_FILE).exists() {
         return Ok(());
     }
     let mut text = format!(
@@ -223,7 +214,7 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
         }
         Runner::User => "\n# Checks in these config files may run programs.\nenable_local_script_checks = true\n",
     };
-    folder::write(&master.join(FILE), &text)
+    folder::write(&master.join(SOCKET_FILE), &text)
 }
 
 /// Waits for a leader, and refuses a management token that it does not know.

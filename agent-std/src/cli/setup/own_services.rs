@@ -7,8 +7,13 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::{control, install, restore, saved_files::SavedFile, secrets, server::Server};
-use crate::cli::{client::ClientError, cluster::folder::MANAGEMENT, context::Context};
+use super::restore;
+use crate::cli::{
+    client::ClientError,
+    cluster::folder::MANAGEMENT,
+    context::Context,
+    own_server::{control, install, saved_files::SavedFile, secrets, server::Server},
+};
 
 /// Where the agent's files in `registered` have their token, as JSON pointers.
 const TOKENS: [&str; 2] = ["/1/Service/token", "/1/Check/token"];

@@ -5,19 +5,20 @@ use std::{fs, net::IpAddr, path::Path};
 use agent_base::os;
 use agent_config::load::Format;
 
-use super::{
-    FILE, address, control,
-    home::Home,
-    install, newest_backup, restore_command,
-    server::{NAME, Runner, Server},
-};
+use super::{newest_backup, restore_command};
 use crate::cli::{
+    ask,
     cluster::{
         self,
         folder::{self, Config},
     },
     context::Context,
-    device::ask,
+    own_server::{
+        address, control,
+        home::Home,
+        install,
+        server::{NAME, Runner, SOCKET_FILE, Server},
+    },
     tls,
 };
 
@@ -103,7 +104,7 @@ fn plan(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<S
 /// Returns the settings of the server in the cluster directory, if `setup` has written them.
 pub(super) fn master_config(home: &Home) -> Result<Option<Config>, String> {
     let configs = folder::configs(&home.cluster())?;
-    Ok(configs.into_iter().find(|config| config.name == NAME && config.path.with_file_name(FILE).exists()))
+    Ok(configs.into_iter().find(|config| config.name == NAME && config.path.with_file_name(SOCKET_FILE).exists()))
 }
 
 /// Refuses the places of another agent, which may only be stopped.
@@ -118,7 +119,7 @@ pub(super) fn check_unused(context: &Context<'_>, server: &Server, is_restored: 
     let found = config.or_else(|| entries(&server.data_dir()).next()).or(cluster);
     match found {
         None => Ok(()),
-        Some(_) if server.config_dir().join(FILE).exists() => Err(format!(
+        Some(_) if server.config_dir().join(SOCKET_FILE).exists() => Err(format!(
             "This machine already has the files of an agent from `setup`, so nothing was changed. Run this command as the user \
              who has set it up. If that user's files are lost, `{}` puts them back, and keeps the server's data",
             restore_command(context, server)

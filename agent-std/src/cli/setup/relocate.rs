@@ -6,16 +6,17 @@ use agent_config::load::Format;
 use agent_embedded::provision::Settings;
 use agent_health::NodeKind;
 
-use super::{
-    address, control, install,
-    server::{NAME, Server},
-};
 use crate::cli::{
     acl::enable::boards::kind_of,
     client::text,
     cluster::{folder, update},
     context::Context,
-    device, tls,
+    device,
+    own_server::{
+        address, control, install,
+        server::{NAME, Server},
+    },
+    tls,
 };
 
 /// Writes the new address to the cluster directory. The next start of the server applies it.
@@ -112,7 +113,7 @@ fn files_with(server: &Server, address: IpAddr) -> Vec<String> {
 
 /// Whether a board looks for a server at `address`. `None`: its settings are not in the cluster directory.
 fn has_seed(server: &Server, board: &str, address: IpAddr) -> Option<bool> {
-    let image = device::setup::image_of(&server.home.cluster(), board)?;
+    let image = device::commands::setup::image_of(&server.home.cluster(), board)?;
     Some(Settings::decode(&image).ok()?.seeds.iter().any(|seed| mentions(seed, address)))
 }
 

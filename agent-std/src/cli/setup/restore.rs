@@ -11,14 +11,7 @@ use std::{
 use agent_base::{os, text::io_error_text, whole_file};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
-use super::{
-    address, backups, control, first_token,
-    home::Home,
-    install, plan,
-    saved_files::{SavedFile, SavedFiles},
-    secrets,
-    server::{Runner, Server},
-};
+use super::{backups, plan};
 use crate::cli::{
     cluster::{
         AUTHORITY,
@@ -26,6 +19,14 @@ use crate::cli::{
     },
     context::{Context, Outcome},
     input::short,
+    own_server::{
+        address, control, first_token,
+        home::Home,
+        install,
+        saved_files::{SavedFile, SavedFiles},
+        secrets,
+        server::{Runner, Server},
+    },
     snapshot::{self, backup},
 };
 
@@ -340,7 +341,7 @@ fn take_valid_token(
         return Ok(());
     }
     if secrets::is_replaced(server, MANAGEMENT, saved.trim())? {
-        return snapshot::own_server::replace_token(context, server, saved.trim());
+        return snapshot::differences::replace_token(context, server, saved.trim());
     }
     context.complain(&format!(
         "Warning: the cluster does not know the token in {}, so that file gets the backup's",

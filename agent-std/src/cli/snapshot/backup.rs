@@ -22,7 +22,7 @@ use crate::cli::{
     context::{Context, Outcome, single},
     flags,
     http_agent::succeeded,
-    setup::{
+    own_server::{
         home::Home,
         saved_files::SavedFiles,
         server::{NAME, Server},

@@ -1,6 +1,6 @@
 //! Tells boards from agents. They have the gossip tags of a client without ACLs, but get their tokens in another way.
 
-use agent_base::model::NodeInfo;
+use agent_base::{board_token::policy_name, model::NodeInfo};
 use agent_health::NodeKind;
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -9,7 +9,6 @@ use super::Member;
 use crate::cli::{
     acl::object_type::POLICY,
     client::{Client, text},
-    device::board_acls::policy_name,
     members::printable,
 };
 

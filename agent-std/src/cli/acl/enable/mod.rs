@@ -10,11 +10,12 @@
 //!
 //! The machines of `cluster create` have the settings of the last step from the start. They only need their tokens.
 
+pub(in crate::cli) mod agent_tokens;
 pub(in crate::cli) mod boards;
 mod mesh;
 mod place;
 mod refusals;
-pub(in crate::cli) mod rights;
+mod rights;
 
 use std::{
     path::Path,
@@ -38,8 +39,7 @@ use crate::cli::{
     flags,
     member::Member,
     missing_servers,
-    setup::{
-        agent_tokens,
+    own_server::{
         home::{check_agent, cluster_directory},
         server::Server,
     },

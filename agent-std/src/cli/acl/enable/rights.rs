@@ -132,7 +132,7 @@ fn give_gateway(client: &Client, name: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// The policies cannot be read.
-pub(in crate::cli) fn has_policy(client: &Client, machine: &str) -> Result<bool, ClientError> {
+pub(super) fn has_policy(client: &Client, machine: &str) -> Result<bool, ClientError> {
     Ok(policy_path(client, &format!("agent-{}", policy_name(machine)))?.is_some())
 }
 

@@ -13,11 +13,12 @@ use crate::cli::{
     client::text,
     context::Context,
     device::{
-        board_acls, files, lost,
-        provision::{Board, Previous, channel_token},
-        remote,
-        site::{self, Recorded, Wanted},
+        cluster::{board_acls, remote},
+        commands::provision::{Board, Previous, channel_token},
+        image::site::{self, Recorded, Wanted},
+        lost,
     },
+    files,
 };
 
 impl Enrolment {

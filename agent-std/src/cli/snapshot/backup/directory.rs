@@ -14,7 +14,7 @@ use agent_base::{text::io_error_text, whole_file};
 use agent_store::archive::{self, ArchiveError};
 
 use crate::cli::{
-    setup::{install::delete, saved_files::SavedFiles},
+    own_server::{install::delete, saved_files::SavedFiles},
     snapshot::checked,
 };
 
@@ -138,7 +138,7 @@ mod tests {
 
     use super::*;
     use crate::cli::{
-        setup::{
+        own_server::{
             home::Home,
             server::{Runner, Server},
         },

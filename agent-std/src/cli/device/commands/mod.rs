@@ -1,0 +1,7 @@
+//! The commands that add, show, change and remove a board. Each turns its flags into a request for [`record`](super::record).
+
+pub(crate) mod provision;
+pub(crate) mod remove;
+pub(crate) mod restore;
+pub(crate) mod setup;
+pub(crate) mod show;

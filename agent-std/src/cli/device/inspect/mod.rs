@@ -1,0 +1,8 @@
+//! The commands that list running boards, or send them a request.
+
+pub(crate) mod brokers;
+pub(crate) mod control;
+pub(crate) mod defmt;
+pub(crate) mod list;
+pub(crate) mod logs;
+pub(crate) mod unusable;

@@ -1,0 +1,191 @@
+//! `device key`: makes the key that signs releases of boards' firmware.
+
+use std::{fs::OpenOptions, io::Write as _, path::Path};
+
+use agent_base::os::open_private;
+use agent_embedded::provision::Settings;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use clap::ArgMatches;
+use ring::signature::{Ed25519KeyPair, KeyPair as _};
+
+use crate::cli::{
+    CommandKind, Spec,
+    context::{Context, Failure, Outcome, none},
+    files::{self, Files},
+    flags,
+};
+
+pub(crate) const SPEC: Spec = Spec {
+    path: "device key",
+    synopsis: "Generates a signing key for OTA updates",
+    usage: "-out=FILE",
+    about: "Writes a new private key into FILE, which only its owner may read, and prints the public one. If the file \
+            already has a key, that one stays, and its public key is printed.\n\n\
+            Keep the private key safe: anyone who has it can sign releases, and without it you cannot sign any.\n\n\
+            $ {cmd} device key -out=release.key",
+    kind: CommandKind::Leaf {
+        flags: |command| command.arg(flags::text("out", "file", "The file of the private key.")),
+        run,
+    },
+    ours: true,
+};
+
+/// Marks a private key. Without it, both keys of a pair would look alike.
+const PRIVATE: &str = "private:";
+
+fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    none(&flags::values(matches, "args"))?;
+    let path = flags::value(matches, "out").ok_or_else(|| Failure::Usage("The flag -out is needed.".to_owned()))?;
+    if path == "-" {
+        return Err("-out: the private key needs a file, because the public one is printed".into());
+    }
+    if !Path::new(path).exists() {
+        let mut seed = [0; 32];
+        getrandom::fill(&mut seed).map_err(|error| format!("Error reading random data: {error}"))?;
+        let file = open_private(OpenOptions::new().write(true).create_new(true), Path::new(path));
+        file.and_then(|mut file| {
+            writeln!(file, "{PRIVATE}{}", STANDARD.encode(seed))?;
+            file.sync_all()
+        })
+        .map_err(|error| format!("Error writing {path}: {error}"))?;
+    }
+    let key = read(path, &mut Files::new(context.input))?;
+    context.say(&STANDARD.encode(key.public_key()));
+    Ok(())
+}
+
+/// Reads a private key that [`run`] has written.
+///
+/// # Errors
+/// The text names the file and what is wrong.
+pub(crate) fn read(path: &str, files: &mut Files<'_>) -> Result<Ed25519KeyPair, String> {
+    let seed = seed(&files.text(Some(path))?).map_err(|why| format!("Error in {path}: {why}"))?;
+    Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|_| format!("Error in {path}: it is not a private key"))
+}
+
+/// Returns a public key. `text` is that key, or the path of the private one, which proves that somebody has it.
+///
+/// # Errors
+/// It is neither, or it cannot be told which of the two.
+pub(crate) fn public(text: &str, files: &mut Files<'_>) -> Result<[u8; 32], String> {
+    check_not_private(text)?;
+    if !Path::new(text).is_file() {
+        return decode(text).map_err(|why| format!("there is no such file, and {why}"));
+    }
+    // Boards that got the wrong key of a pair would need a cable.
+    if !files.text(Some(text))?.starts_with(PRIVATE) {
+        return Err(format!(
+            "{text} may have a public key, because it lacks the mark {PRIVATE} Give the public key as text"
+        ));
+    }
+    Ok(*read(text, files)?.public_key().as_ref().first_chunk().expect("such a key has 32 bytes"))
+}
+
+/// Checks that writing to `path` destroys no key.
+///
+/// # Errors
+/// The file has one.
+pub(crate) fn check_no_key(path: &str) -> Result<(), String> {
+    match files::previous(path).is_some_and(|old| str::from_utf8(&old).is_ok_and(|text| seed(text).is_ok())) {
+        true => Err(format!("{path} has a key, which would be lost: choose another file")),
+        false => Ok(()),
+    }
+}
+
+/// Checks that firmware may be written to `path`.
+///
+/// # Errors
+/// The file has a key, or settings with their secrets.
+pub(crate) fn check_replaceable(path: &str) -> Result<(), String> {
+    if files::previous(path).is_some_and(|old| Settings::decode(&old).is_ok()) {
+        return Err(format!("{path} has the settings of a board, which would be lost: choose another file"));
+    }
+    check_no_key(path)
+}
+
+/// Checks that a text which should be a public key is no private one.
+///
+/// # Errors
+/// It is one. The text does not contain it.
+pub(crate) fn check_not_private(text: &str) -> Result<(), String> {
+    match text.trim().starts_with(PRIVATE) {
+        true => Err("that is a private key. `device key -out=FILE` prints its public one".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// Decodes the content of a file with a private key. Older files lack the mark.
+fn seed(text: &str) -> Result<[u8; 32], &'static str> {
+    decode(text.trim().trim_start_matches(PRIVATE))
+}
+
+/// Decodes a key of 32 bytes.
+///
+/// # Errors
+/// It is none. The text does not contain it.
+pub(crate) fn decode(text: &str) -> Result<[u8; 32], &'static str> {
+    let bytes = STANDARD.decode(text.trim()).ok().and_then(|bytes| bytes.try_into().ok());
+    bytes.ok_or("a key has 32 bytes in base64, which are 44 characters")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use agent_base::product::Product;
+
+    use crate::cli::tests::run_with;
+
+    #[test]
+    fn a_key_is_made_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("release.key");
+        let out = format!("-out={}", path.display());
+        let key = || run_with(Product::Lictor, &["device", "key", &out], &[], "");
+        let first = key();
+        assert_eq!((first.code, first.out.len(), first.err.as_str()), (0, 45, ""), "{first:?}");
+        assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert!(!first.out.contains(std::fs::read_to_string(&path).unwrap()[8..].trim()), "the private key is shown");
+        assert_eq!(key().out, first.out, "it has replaced a key");
+
+        std::fs::write(&path, "hens").unwrap();
+        let wrong = key();
+        assert!(wrong.code == 1 && wrong.err.contains("44 characters") && !wrong.err.contains("hens"), "{wrong:?}");
+        assert!(run_with(Product::Lictor, &["device", "key"], &[], "").err.starts_with("The flag -out is needed"));
+    }
+
+    #[test]
+    fn a_file_with_the_public_key_is_not_taken_for_the_private_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let [private, shared] = ["next.key", "next.pub"].map(|name| folder.path().join(name).display().to_string());
+        let text = run_with(Product::Lictor, &["device", "key", &format!("-out={private}")], &[], "").out;
+        std::fs::write(&shared, &text).unwrap();
+        let public = |text: &str| super::public(text, &mut super::Files::new(&mut std::io::empty()));
+        assert_eq!(public(&private).unwrap(), public(&text).unwrap());
+        assert!(public(&shared).unwrap_err().contains("may have a public key"));
+        let secret = std::fs::read_to_string(&private).unwrap();
+        assert!(public(&secret).unwrap_err().starts_with("that is a private key"));
+        let provision = |out: &str, key: &str| {
+            let (out, key) = (format!("-out={out}"), format!("-update-key={key}"));
+            run_with(Product::Lictor, &["device", "provision", &out, &key, "-"], &[], "{}").err
+        };
+        let err = provision(&format!("{shared}.img"), &secret);
+        assert!(err.contains("that is a private key") && !err.contains(&secret[8..52]), "{err}");
+        assert!(provision(&private, &text).contains("has a key, which would be lost"));
+    }
+
+    /// The tests of `agent-embedded` have the same pair.
+    #[test]
+    fn the_public_key_belongs_to_the_private_one() {
+        let ran = run_with(Product::Lictor, &["device", "key", "-out=-"], &[], "");
+        assert!(ran.code == 1 && ran.err.contains("needs a file"), "{ran:?}");
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("key");
+        // Users keep files in both forms.
+        for mark in ["", "private:"] {
+            std::fs::write(&path, format!("{mark}AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=")).unwrap();
+            let ran = run_with(Product::Lictor, &["device", "key", &format!("-out={}", path.display())], &[], "");
+            assert_eq!(ran.out, "A6EHv/POEL4dcN0Y50vAmWfk1jCbpQ1fHdyGZBJVMbg=\n");
+        }
+    }
+}

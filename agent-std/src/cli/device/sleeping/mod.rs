@@ -1,0 +1,5 @@
+//! Devices that sleep, and report to a gateway.
+
+pub(crate) mod add;
+pub(crate) mod records;
+pub(crate) mod report;

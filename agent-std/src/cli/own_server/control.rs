@@ -1,0 +1,206 @@
+//! Starts, reloads and stops the server, with systemd or as a process in the background.
+
+use std::{
+    path::Path,
+    process::{Command, Stdio},
+    thread,
+    time::{Duration, Instant},
+};
+
+use agent_base::text::io_error_text;
+use bytes::Bytes;
+use hyper::Method;
+
+use super::{
+    address,
+    install::{Copied, check, copy_files},
+    server::{Runner, Server},
+};
+use crate::cli::{background::Background, context::Context};
+
+/// The directories in which the package, the archive or an administrator puts the service.
+const UNITS: [&str; 3] = ["/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"];
+/// A server waits for its address, and reads all data of its cluster. This is the limit of `lictor.service`.
+const START_TIMEOUT: Duration = Duration::from_secs(900);
+/// Time between two looks at a server that starts.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Whether systemd runs this machine, and has our service.
+pub(in crate::cli) fn has_service() -> bool {
+    Path::new("/run/systemd/system").is_dir()
+        && UNITS.iter().any(|folder| Path::new(folder).join("lictor.service").exists())
+}
+
+/// Installs the config files, and makes sure that the server runs with them. Returns whether it had to be started.
+///
+/// # Errors
+/// A file cannot be copied, or the server does not start. The text has the cause, or says where to find it.
+pub(in crate::cli) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bool, String> {
+    for name in install(server, None)?.conflicts {
+        context.complain(&format!(
+            "Warning: {} was changed by hand, so it stays. Merge {} into it, or delete it and repeat this command",
+            server.config_dir().join(&name).display(),
+            server.master_dir().join(&name).display()
+        ));
+    }
+    let must_start = server.record.needs_restart || !server.answers();
+    if server.record.runner == Runner::Systemd {
+        systemctl(&["enable", "--quiet", "lictor"])?;
+    }
+    if must_start {
+        let own = server.record.address;
+        if address::check_own(own).is_err() {
+            context.complain(&format!("Waiting for the address {own}, which this machine does not have"));
+        }
+        restart(context, server)?;
+        server.record.needs_restart = false;
+        server.save()?;
+    }
+    Ok(must_start)
+}
+
+/// Installs the config files, and reloads the server. `file` is the one that a reload applies.
+///
+/// # Errors
+/// A file cannot be copied, was also changed by hand, or the server refuses it.
+pub(in crate::cli) fn reload(context: &Context<'_>, server: &mut Server, file: &str) -> Result<(), String> {
+    if install(server, Some(file))?.conflicts.iter().any(|name| name == file) {
+        let path = server.config_dir().join(file);
+        return Err(format!("{} was changed by hand. Edit that file, or delete it and repeat this", path.display()));
+    }
+    if server.record.runner == Runner::Systemd {
+        // This lets the agent read new files, but does not wait for it.
+        systemctl(&["reload", "lictor"])?;
+    }
+    let client = server.connect(context, &server.management_token())?;
+    let reloaded = client.ask(Method::PUT, "/v1/agent/reload", &[], Bytes::new());
+    reloaded.map(drop).map_err(|error| format!("Error reloading the server: {error}"))
+}
+
+/// Stops the server, also for the next boot.
+///
+/// # Errors
+/// It still runs.
+pub(in crate::cli) fn stop(server: &Server) -> Result<(), String> {
+    match server.record.runner {
+        Runner::Systemd => systemctl(&["disable", "--quiet", "--now", "lictor-backup.timer", "lictor"]),
+        Runner::User => backup_process(server).stop().and(pause(server)),
+    }
+}
+
+/// Stops the server until its next start, or the next boot.
+///
+/// # Errors
+/// It still runs.
+pub(in crate::cli) fn pause(server: &Server) -> Result<(), String> {
+    match server.record.runner {
+        Runner::Systemd => systemctl(&["stop", "lictor"]),
+        Runner::User => process(server).stop().map(drop),
+    }
+}
+
+/// The process that takes the place of the timer without systemd.
+pub(in crate::cli) fn backup_process(server: &Server) -> Background {
+    Background::new(&server.home.path, "backup")
+}
+
+/// Returns a command that starts this program.
+///
+/// # Errors
+/// The system does not say where that is.
+pub(in crate::cli) fn own_program() -> Result<Command, String> {
+    std::env::current_exe().map(Command::new).map_err(|error| format!("Error finding this program: {error}"))
+}
+
+/// Lets the service read a file below `top`, as its unit does for `/etc/lictor`.
+///
+/// # Errors
+/// What the tools have printed.
+pub(in crate::cli) fn let_agent_read(file: &Path, top: &Path) -> Result<(), String> {
+    for path in file.ancestors().take_while(|path| *path != top).map(Path::to_string_lossy) {
+        run("chgrp", &["lictor", &path])?;
+        run("chmod", &["g+rX", &path])?;
+    }
+    Ok(())
+}
+
+/// Says where the server's log is.
+pub(in crate::cli) fn log(context: &Context<'_>, server: &Server) -> String {
+    match server.record.runner {
+        Runner::Systemd => format!("{}journalctl -u lictor", server.sudo(context)),
+        Runner::User => process(server).log().display().to_string(),
+    }
+}
+
+/// Runs `systemctl`, which has time limits of its own.
+///
+/// # Errors
+/// What it has printed.
+pub(in crate::cli) fn systemctl(args: &[&str]) -> Result<(), String> {
+    run("systemctl", args)
+}
+
+fn run(program: &str, args: &[&str]) -> Result<(), String> {
+    let output = Command::new(program).args(args).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("Error starting {program}: {}", io_error_text(&error)))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(format!("`{program} {}` failed: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
+}
+
+/// Copies the files if they are valid, and notes whether they need a restart. The one that is `reloaded` does not.
+pub(in crate::cli) fn install(server: &mut Server, reloaded: Option<&str>) -> Result<Copied, String> {
+    check(server, &server.master_dir())?;
+    let copied = copy_files(server)?;
+    server.record.needs_restart |= copied.changed.iter().any(|name| Some(name.as_str()) != reloaded);
+    server.record.installed.clone_from(&copied.hashes);
+    server.save()?;
+    // It may also have files of the user's own.
+    check(server, &server.config_dir())?;
+    Ok(copied)
+}
+
+fn restart(context: &Context<'_>, server: &Server) -> Result<(), String> {
+    let process = process(server);
+    match server.record.runner {
+        Runner::Systemd => systemctl(&["restart", "lictor"])
+            .map_err(|why| format!("{why}\n`{}` shows why the server does not start.", log(context, server)))?,
+        Runner::User => {
+            process.stop()?;
+            let mut agent = own_program()?;
+            agent.arg("agent").arg(format!("-config-dir={}", server.config_dir().display()));
+            process.start(agent)?;
+        }
+    }
+    let deadline = Instant::now() + START_TIMEOUT;
+    while !server.answers() {
+        let has_ended = match server.record.runner {
+            Runner::Systemd => true,
+            Runner::User => !process.is_running(),
+        };
+        if has_ended || Instant::now() >= deadline {
+            return Err(why_it_is_silent(context, server));
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+fn why_it_is_silent(context: &Context<'_>, server: &Server) -> String {
+    let process = process(server);
+    if server.record.runner == Runner::User && !process.is_running() {
+        return format!("The server does not start. Its log ends with:\n\n{}", process.last_lines());
+    }
+    format!(
+        "The server does not answer at {0}. If a config file sets `addresses.http`, add {0} there, and repeat `{1} \
+         setup`. Its log: {2}",
+        server.http_address(),
+        server.command(context),
+        log(context, server)
+    )
+}
+
+fn process(server: &Server) -> Background {
+    Background::new(&server.home.path, "server")
+}
