@@ -163,16 +163,21 @@ impl Client {
         if let Ok(Some(true)) = matches.try_get_one::<bool>("stale") {
             common.push(("stale", String::new()));
         }
+        let remote = HttpAgent { endpoint, token, basic_auth: context.env("CONSUL_HTTP_AUTH"), common };
+        Ok(Client { failed: context.terminal.failed.clone(), ..Client::of(remote)? })
+    }
+
+    fn of(remote: HttpAgent) -> Result<Self, String> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(|error| format!("cannot start: {error}"))?;
         Ok(Client {
-            remote: HttpAgent { endpoint, token, basic_auth: context.env("CONSUL_HTTP_AUTH"), common },
+            remote,
             runtime: Arc::new(runtime),
             progress: ProgressBar::hidden(),
             timeout: Timeout::None,
-            failed: context.terminal.failed.clone(),
+            failed: Arc::default(),
         })
     }
 

@@ -4,7 +4,6 @@ use clap::ArgMatches;
 
 use super::{
     CommandKind, Spec,
-    cluster::silently,
     context::{Context, Failure},
     goflags,
 };
@@ -18,14 +17,6 @@ pub(super) fn matches(spec: &Spec, args: &[String]) -> Result<ArgMatches, String
     let line = goflags::to_clap(&command, args).map_err(|error| error.to_string())?;
     let line = std::iter::once(spec.path.to_owned()).chain(line);
     command.try_get_matches_from(line).map_err(|error| error.to_string())
-}
-
-/// Runs a command without its output, and without the user's environment variables.
-///
-/// # Errors
-/// The command's own.
-pub(super) fn quietly(context: &Context<'_>, spec: &Spec, args: &[String]) -> Result<(), String> {
-    silently(context, &|_| None, |silent| run(silent, spec, args))
 }
 
 /// Runs a command.

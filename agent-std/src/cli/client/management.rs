@@ -2,14 +2,16 @@
 
 use std::{path::Path, time::Duration};
 
+use agent_daemon::http_client::endpoint;
 use clap::ArgMatches;
 
-use super::{Client, Timeout};
+use super::{Client, Timeout, read_token};
 use crate::cli::{
     cluster::{folder::MANAGEMENT, silently},
     context::Context,
     files::Files,
     flags,
+    http_agent::HttpAgent,
     own_server::server::Server,
 };
 
@@ -39,6 +41,16 @@ impl Client {
         };
         let client = silently(context, &env, |with_token| Client::connect(with_token, matches))?;
         Ok(Client { timeout: Timeout::Management, ..client })
+    }
+
+    /// Creates a client with [`Timeout::Management`] that ignores flags and the environment.
+    ///
+    /// # Errors
+    /// The address is invalid, or the file with the token cannot be read.
+    pub fn at(address: &str, token_file: &Path) -> Result<Self, String> {
+        let token = Some(read_token(&token_file.display().to_string())?).filter(|token| !token.is_empty());
+        let remote = HttpAgent { endpoint: endpoint(address, 80)?, token, basic_auth: None, common: Vec::new() };
+        Ok(Client { timeout: Timeout::Management, ..Client::of(remote)? })
     }
 
     /// Creates the client of a command with the flag `-cluster`.

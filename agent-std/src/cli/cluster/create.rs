@@ -15,7 +15,8 @@ use clap::ArgMatches;
 use super::{
     certificates::{self, AUTHORITY},
     folder::{self, ALERTS_FILE, Acls, CHANNEL_FILE, Config, GATEWAY_FILE, Machine, Tokens},
-    shared::{self, Cluster},
+    running::{self, Running},
+    shared::{self, Choices, Cluster},
     update,
 };
 use crate::cli::{
@@ -95,7 +96,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let datacenter = shared::datacenter(given("datacenter"), &machines, &configs)?;
     let (configs, elsewhere): (Vec<_>, Vec<_>) = configs.into_iter().partition(|config| config.is_in(&datacenter));
-    let cluster = Cluster::find(context, matches, &folder, datacenter, (&machines, &configs))?;
+    let choices = Choices {
+        config_dir: given("config-dir"),
+        data_dir: given("data-dir"),
+        may_bootstrap: flags::is_on(matches, "bootstrap"),
+    };
+    let running = running::query(context, matches, &folder, &configs);
+    let cluster = Cluster::find(context, &choices, running, &folder, datacenter, (&machines, &configs))?;
     let is_growing = configs.len() == 1 && machines.len() > 1 && cluster.rivals.is_empty();
     let updated = update_files(context, &folder, &cluster, &machines, &configs)?;
     for config in elsewhere {
@@ -159,6 +166,28 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         folder.display()
     ));
     Ok(())
+}
+
+/// Writes the files of a cluster with one server, which does not run yet.
+///
+/// # Errors
+/// The text names the file.
+pub(in crate::cli) fn single_server(
+    context: &Context<'_>,
+    folder: &Path,
+    server: &Machine,
+    choices: &Choices<'_>,
+) -> Result<(), String> {
+    let machines = std::slice::from_ref(server);
+    let configs = folder::configs(folder)?;
+    let datacenter = shared::datacenter(None, machines, &configs)?;
+    let cluster = Cluster::find(context, choices, Running::default(), folder, datacenter, (machines, &configs))?;
+    cluster.save(folder)?;
+    if !folder.join(AUTHORITY).exists() {
+        certificates::authority(context, folder)?;
+    }
+    write(context, folder, server, &cluster)?;
+    add_files(folder, &server.name, false).map(drop)
 }
 
 /// Returns the directory to write to. That of `setup` is only taken if one of its servers is listed, because the user may
@@ -349,7 +378,7 @@ fn add_files(folder: &Path, machine: &str, is_gateway: bool) -> Result<Vec<&'sta
 }
 
 /// Writes the folder of a machine. Its settings come last, so that an interrupted command continues here.
-fn write(context: &mut Context<'_>, folder: &Path, machine: &Machine, cluster: &Cluster) -> Result<(), String> {
+fn write(context: &Context<'_>, folder: &Path, machine: &Machine, cluster: &Cluster) -> Result<(), String> {
     let own = folder.join(&machine.name);
     // A certificate without settings is left over from an interrupted command. Everything else in the folder belongs to
     // the user.

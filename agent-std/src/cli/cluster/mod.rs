@@ -10,6 +10,7 @@ mod shared;
 pub(super) mod update;
 
 pub(super) use certificates::AUTHORITY;
+pub(super) use shared::Choices;
 
 use super::{CommandKind, Spec, context::Context};
 

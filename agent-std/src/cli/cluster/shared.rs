@@ -7,14 +7,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::ArgMatches;
-
 use super::{
     folder::{self, Config, GOSSIP_KEY, Machine},
     history::History,
-    running::{self, Running},
+    running::Running,
 };
-use crate::cli::{context::Context, flags, keygen, own_server::home::Home};
+use crate::cli::{context::Context, keygen, own_server::home::Home};
 
 /// The settings that do not depend on the machine.
 pub(super) struct Cluster {
@@ -34,26 +32,35 @@ pub(super) struct Cluster {
     history: History,
 }
 
+/// What the user has chosen.
+pub(in crate::cli) struct Choices<'a> {
+    pub config_dir: Option<&'a str>,
+    pub data_dir: Option<&'a str>,
+    /// Whether the listed servers may bootstrap the cluster, whichever it has had before.
+    pub may_bootstrap: bool,
+}
+
 impl Cluster {
     /// Finds the settings for `machines`. Writes nothing. `configs` are the machines of the folder in `datacenter`.
     ///
     /// # Errors
     /// A flag contradicts the folder or the running cluster, or a file cannot be read.
     pub fn find(
-        context: &mut Context<'_>,
-        matches: &ArgMatches,
+        context: &Context<'_>,
+        choices: &Choices<'_>,
+        running: Running,
         folder: &Path,
         datacenter: String,
         (machines, configs): (&[Machine], &[Config]),
     ) -> Result<Cluster, String> {
         // Other machines do not have the directories of this user's own server.
         let home = Home::find(context);
-        let directory = |flag, default: &str, of: fn(&Config) -> Option<&str>| {
+        let directory = |flag, given: Option<&str>, default: &str, of: fn(&Config) -> Option<&str>| {
             let has_new = machines.iter().any(|machine| configs.iter().all(|config| config.name != machine.name));
             let known = configs.iter().filter(|config| config.is_server()).chain(configs).filter_map(of);
             let mut known =
                 known.filter(|path| !home.as_ref().is_ok_and(|home| Path::new(path).starts_with(&home.path)));
-            match flags::value(matches, flag).filter(|text| !text.is_empty()) {
+            match given {
                 None => Ok(known.next().unwrap_or(default).to_owned()),
                 Some(given) if has_new || known.any(|known| Path::new(known) == Path::new(given)) => {
                     Ok(given.to_owned())
@@ -63,18 +70,19 @@ impl Cluster {
                 )),
             }
         };
-        let config_dir = directory("config-dir", "/etc/lictor", |config| {
+        let config_dir = directory("config-dir", choices.config_dir, "/etc/lictor", |config| {
             Path::new(config.values["ca_file"].as_str()?).parent()?.to_str()
         })?;
-        let data_dir = directory("data-dir", "/var/lib/lictor", |config| config.values["data_dir"].as_str())?;
+        let data_dir =
+            directory("data-dir", choices.data_dir, "/var/lib/lictor", |config| config.values["data_dir"].as_str())?;
 
-        let Running { gossip_key, voters } = running::query(context, matches, folder, configs);
+        let Running { gossip_key, voters } = running;
         let gossip_key = gossip_key.map_or_else(|| stored_gossip_key(folder, configs), Ok)?;
         let servers: Vec<IpAddr> = machines.iter().filter(|one| one.is_server).map(|one| one.address).collect();
         let mut history = History::read(folder, &datacenter, configs)?;
         let mut server_addresses = history.addresses();
         server_addresses.extend(configs.iter().filter(|config| config.is_server()).filter_map(|config| config.address));
-        let is_forced = flags::is_on(matches, "bootstrap");
+        let is_forced = choices.may_bootstrap;
         if is_forced {
             history = History::default();
         }

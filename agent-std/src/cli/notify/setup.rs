@@ -208,11 +208,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cli::nested;
 
     fn changed(present: Value, url: Option<&str>, flags: &[&str]) -> Value {
-        let flags: Vec<String> = flags.iter().map(ToString::to_string).collect();
-        let matches = nested::matches(&SPEC, &flags).unwrap();
+        let line = ["setup".to_owned()].into_iter().chain(flags.iter().map(|flag| format!("-{flag}")));
+        let matches = SPEC.command().try_get_matches_from(line).unwrap();
         let settings = settings(present.as_object().unwrap().clone(), url.map(str::to_owned), &matches).unwrap();
         load::parse(text_of(&settings).as_bytes(), Format::Hcl).unwrap()["lictor"]["notify"].take()
     }

@@ -7,16 +7,13 @@ use std::{
 };
 
 use agent_base::os;
-use clap::{ArgMatches, Command};
+use clap::ArgMatches;
 use serde::{Deserialize, Serialize};
 
 use super::home::Home;
 use crate::cli::{
     client::Client,
-    cluster::{
-        folder::{self, MANAGEMENT},
-        silently,
-    },
+    cluster::folder::{self, MANAGEMENT},
     context::Context,
     flags,
     input::credentials,
@@ -191,14 +188,8 @@ impl Server {
     /// # Errors
     /// The file cannot be read.
     pub fn connect(&self, context: &Context<'_>, token: &Path) -> Result<Client, String> {
-        let line = [
-            "setup".to_owned(),
-            format!("--http-addr={}", self.http_address()),
-            format!("--token-file={}", token.display()),
-        ];
-        let matches = flags::http(Command::new("setup")).try_get_matches_from(line);
-        let matches = matches.map_err(|error| error.to_string())?;
-        silently(context, &|_| None, |plain| Client::for_folder(plain, &matches, None))
+        Client::at(&self.http_address(), token)
+            .map_err(|why| format!("Error connecting to {} agent: {why}", context.product.name()))
     }
 
     /// Returns the words with which the user starts a command that changes the server.

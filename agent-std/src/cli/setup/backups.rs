@@ -8,10 +8,9 @@ use serde_json::{Value, json};
 
 use crate::cli::{
     client::{Client, ClientError, text},
-    cluster::folder,
+    cluster::{folder, silently},
     context::Context,
     input::credentials,
-    nested,
     own_server::{
         control::{self, systemctl},
         home::Home,
@@ -169,7 +168,7 @@ fn without_unit(context: &Context<'_>, server: &Server) -> Result<(), String> {
     // Two backups at once would take the same number.
     control::backup_process(server).stop()?;
     Home::create(&server.backup_dir())?;
-    nested::quietly(context, &backup::SPEC, &arguments(server))
+    silently(context, context.env, |silent| backup::of_server(silent, server, &server.home.cluster().join(TOKEN)))
         .map_err(|why| format!("The server runs, but its backup has failed. {why}"))
 }
 

@@ -1,4 +1,5 @@
-//! `setup`: turns this machine into a running, secure server. It runs `cluster create`, starts the agent, and runs `acl enable`.
+//! `setup`: turns this machine into a running, secure server. It writes the cluster directory, starts the agent, and activates
+//! its tokens.
 //!
 //! Each step finds out whether it is done, so a repeated command continues an interrupted one.
 
@@ -25,7 +26,7 @@ use super::{
     acl::{self, enable::agent_tokens},
     cluster::{self, folder},
     context::{Context, Outcome},
-    flags, nested,
+    flags,
     own_server::{
         address, control, first_token,
         home::Home,
@@ -191,13 +192,12 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
         }
     }
     if !master.join("agent.hcl").exists() {
-        let args = [
-            format!("-server={NAME}={}", server.record.address),
-            format!("-dir={}", server.home.cluster().display()),
-            format!("-config-dir={}", server.config_dir().display()),
-            format!("-data-dir={}", server.data_dir().display()),
-        ];
-        nested::quietly(context, &cluster::create::SPEC, &args)?;
+        let machine = folder::Machine { name: NAME.to_owned(), address: server.record.address, is_server: true };
+        let config_dir = server.config_dir().display().to_string();
+        let data_dir = server.data_dir().display().to_string();
+        let choices =
+            cluster::Choices { config_dir: Some(&config_dir), data_dir: Some(&data_dir), may_bootstrap: false };
+        cluster::create::single_server(context, &server.home.cluster(), &machine, &choices)?;
     }
     if master.join(SOCKET_FILE).exists() {
         return Ok(());
@@ -237,12 +237,13 @@ fn check_token(context: &mut Context<'_>, server: &Server) -> Result<(), String>
 }
 
 fn enable_acls(context: &Context<'_>, server: &Server) -> Result<(), String> {
-    let args = [format!("-dir={}", server.home.cluster().display()), format!("-http-addr={}", server.http_address())];
-    nested::quietly(context, &acl::enable::SPEC, &args).map_err(|why| {
-        // Its further paragraphs are about flags that this command does not have.
-        let cause = why.split("\n\n").next().unwrap_or_default();
-        format!("{cause}\nThe server's log: {}", control::log(context, server))
-    })
+    let client = server.connect(context, &server.management_token())?;
+    let activated = cluster::silently(context, context.env, |silent| {
+        // A new token of its agent has restarted the server.
+        acl::enable::wait_for_leader(silent, &client, &server.home.cluster())?;
+        acl::enable::activate(silent, &client, &server.home.cluster())
+    });
+    activated.map_err(|why| format!("{why}\nThe server's log: {}", control::log(context, server)))
 }
 
 fn report(context: &mut Context<'_>, server: &Server, state: &str) {

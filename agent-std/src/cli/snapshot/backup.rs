@@ -3,7 +3,7 @@
 mod directory;
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     thread,
     time::{Duration, SystemTime},
 };
@@ -73,7 +73,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What the flags ask for.
 struct Job<'a> {
-    matches: &'a ArgMatches,
+    /// Connects to the agent, and reads the token again.
+    connect: &'a dyn Fn(&Context<'_>) -> Result<Client, String>,
     folder: PathBuf,
     keep: usize,
     /// The directory of `setup`.
@@ -91,7 +92,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let given = |flag| flags::value(matches, flag).filter(|value| !value.is_empty());
     let home = given("setup").map(|path| Home { path: path.into() });
     let node = given("report").or(home.is_some().then_some(NAME));
-    let job = Job { matches, folder, keep, home, node };
+    let job = Job { connect: &|context| Client::connect(context, matches), folder, keep, home, node };
     if let Some(text) = flags::value(matches, "if-older") {
         let limit = parse_duration(text).map_err(|_| format!("-if-older={text}: give a duration, such as 24h"))?;
         if flags::is_on(matches, "repeat") {
@@ -102,18 +103,37 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             return Ok(());
         }
     }
-    let taken = job.take(context);
-    match (job.report(context, &taken), taken) {
-        (Ok(()), Ok(_)) => Ok(()),
-        (Ok(()), Err(why)) | (Err(why), Ok(_)) => Err(why.into()),
-        (Err(unreported), Err(why)) => Err(format!("{why}\nThis failure sends no alert. {unreported}").into()),
-    }
+    Ok(job.once(context)?)
+}
+
+/// Takes a backup of the server of `setup`, with the token in a file.
+///
+/// # Errors
+/// The backup or its report has failed.
+pub(in crate::cli) fn of_server(context: &mut Context<'_>, server: &Server, token: &Path) -> Result<(), String> {
+    let job = Job {
+        connect: &|context| server.connect(context, token),
+        folder: server.backup_dir(),
+        keep: DEFAULT_KEEP,
+        home: Some(server.home.clone()),
+        node: Some(NAME),
+    };
+    job.once(context)
 }
 
 /// The files that a new backup lacks, each with the reason, or why there is no new backup.
 type Taken = Result<Vec<String>, String>;
 
 impl Job<'_> {
+    fn once(&self, context: &mut Context<'_>) -> Result<(), String> {
+        let taken = self.take(context);
+        match (self.report(context, &taken), taken) {
+            (Ok(()), Ok(_)) => Ok(()),
+            (Ok(()), Err(why)) | (Err(why), Ok(_)) => Err(why),
+            (Err(unreported), Err(why)) => Err(format!("{why}\nThis failure sends no alert. {unreported}")),
+        }
+    }
+
     /// Takes a backup whenever the newest one is older than `limit`, until the directory of `setup` is deleted.
     fn repeat(&self, context: &mut Context<'_>, limit: Duration) -> Outcome {
         let mut last: Taken = Ok(Vec::new());
@@ -141,7 +161,7 @@ impl Job<'_> {
     }
 
     fn take(&self, context: &mut Context<'_>) -> Taken {
-        let archive = download(&Client::connect(context, self.matches)?)
+        let archive = download(&(self.connect)(context)?)
             .map_err(|error| format!("Error saving snapshot: {error}. No older snapshot was deleted"))?;
         let (files, unsaved) = match self.server() {
             Ok(None) => (None, Vec::new()),
@@ -176,7 +196,7 @@ impl Job<'_> {
             written.map(drop).map_err(|error| format!("Error writing the result to the key {KEYS}{node}: {error}"))
         };
         // The token of the backups may be the cause of the failure.
-        Client::connect(context, self.matches).and_then(write).or_else(|why| match self.server() {
+        (self.connect)(context).and_then(write).or_else(|why| match self.server() {
             Ok(Some(server)) => write(server.connect(context, &server.management_token())?),
             _ => Err(why),
         })

@@ -51,27 +51,42 @@ pub(crate) const CREATE: Spec = Spec {
                 }),
             ])
         },
-        run: |context, matches| create(context, matches, Path::new("")),
+        run: |context, matches| run(context, matches, Path::new("")),
     },
     ours: false,
 };
 
-/// Creates the authority's files in `folder`.
-pub(in crate::cli) fn create(context: &mut Context<'_>, matches: &ArgMatches, folder: &Path) -> Outcome {
+/// What kind of authority is wanted.
+pub(in crate::cli) struct Request<'a> {
+    pub domain: &'a str,
+    pub days: u64,
+    /// The domains in which it is valid besides its own and `localhost`. `None`: it is valid in all.
+    pub permitted: Option<Vec<String>>,
+}
+
+/// Creates the authority that the flags describe in `folder`.
+pub(super) fn run(context: &mut Context<'_>, matches: &ArgMatches, folder: &Path) -> Outcome {
     flags::no_arguments(matches)?;
     let domain = flags::value(matches, "domain").unwrap_or("consul");
-    let mut permitted = flags::values(matches, "additional-name-constraint");
+    let permitted = flags::values(matches, "additional-name-constraint");
     let is_constrained = flags::is_on(matches, "name-constraint");
     if !permitted.is_empty() && !is_constrained {
         return Err("-additional-name-constraint has no effect without -name-constraint".into());
     }
+    let request = Request { domain, days: days(matches, 1825)?, permitted: is_constrained.then_some(permitted) };
+    Ok(create(context, request, folder)?)
+}
+
+/// Creates the authority's files in `folder`.
+pub(in crate::cli) fn create(context: &mut Context<'_>, request: Request<'_>, folder: &Path) -> Result<(), String> {
+    let Request { domain, days, permitted } = request;
     let (key, key_text) = key::generate()?;
-    let parameters = parameters(&key, days(matches, 1825)?)?;
+    let parameters = parameters(&key, days)?;
     let number =
         parameters.serial_number.as_ref().map(|number| number.to_string().replace(':', "")).unwrap_or_default();
     let name = format!("{} Agent CA {number}", context.product.name());
     let mut parameters = of_authority(parameters, name);
-    if is_constrained {
+    if let Some(mut permitted) = permitted {
         permitted.extend([domain.to_owned(), "localhost".to_owned()]);
         parameters.name_constraints = Some(NameConstraints {
             permitted_subtrees: permitted.into_iter().map(GeneralSubtree::DnsName).collect(),

@@ -56,7 +56,7 @@ pub(crate) const CREATE: Spec = Spec {
                 flags::switch("server", "For servers."),
             ])
         },
-        run: |context, matches| create(context, matches, Path::new("")),
+        run: |context, matches| run(context, matches, Path::new("")),
     },
     ours: false,
 };
@@ -75,8 +75,25 @@ struct Name {
     is_usual: bool,
 }
 
-/// Reads the authority's files from `folder`, and writes the new files there.
-pub(in crate::cli) fn create(context: &mut Context<'_>, matches: &ArgMatches, folder: &Path) -> Outcome {
+/// What kind of certificate is wanted.
+pub(in crate::cli) struct Request<'a> {
+    /// `server`, `client` or `cli`.
+    pub kind: &'a str,
+    pub dc: &'a str,
+    pub domain: &'a str,
+    /// The node name of a server.
+    pub node: Option<&'a str>,
+    pub days: u64,
+    pub more_names: Vec<String>,
+    pub more_addresses: Vec<String>,
+    /// The authority's certificate.
+    pub certificate_file: &'a str,
+    /// The authority's key.
+    pub key_file: &'a str,
+}
+
+/// Creates the certificate that the flags describe in `folder`.
+pub(super) fn run(context: &mut Context<'_>, matches: &ArgMatches, folder: &Path) -> Outcome {
     flags::no_arguments(matches)?;
     let kinds = ["server", "client", "cli"];
     let mut chosen = kinds.into_iter().filter(|kind| flags::is_on(matches, kind));
@@ -90,12 +107,27 @@ pub(in crate::cli) fn create(context: &mut Context<'_>, matches: &ArgMatches, fo
     }
     let (dc, domain) = (given("dc").unwrap_or("dc1"), given("domain").unwrap_or("consul"));
     let (certificate_file, key_file) = files::pair(&format!("{domain}-agent-ca"));
-    let (certificate_file, key_file) = (given("ca").unwrap_or(&certificate_file), given("key").unwrap_or(&key_file));
+    let request = Request {
+        kind,
+        dc,
+        domain,
+        node,
+        days: days(matches, 365)?,
+        more_names: flags::values(matches, "additional-dnsname"),
+        more_addresses: flags::values(matches, "additional-ipaddress"),
+        certificate_file: given("ca").unwrap_or(&certificate_file),
+        key_file: given("key").unwrap_or(&key_file),
+    };
+    Ok(create(context, request, folder)?)
+}
 
-    let names = names(kind, dc, domain, node, matches)?;
+/// Reads the authority's files from `folder`, and writes the new files there.
+pub(in crate::cli) fn create(context: &mut Context<'_>, request: Request<'_>, folder: &Path) -> Result<(), String> {
+    let Request { kind, dc, domain, days, certificate_file, key_file, .. } = request;
+    let names = names(request)?;
     let (authority, issuer) = issuer(folder, certificate_file, key_file)?;
     let (key, key_text) = key::generate()?;
-    let mut parameters = parameters(&key, days(matches, 365)?)?;
+    let mut parameters = parameters(&key, days)?;
     parameters.distinguished_name.push(DnType::CommonName, format!("{kind}.{dc}.{domain}"));
     parameters.is_ca = IsCa::ExplicitNoCa;
     parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
@@ -158,13 +190,13 @@ fn sign(
 }
 
 /// Returns all names and addresses for which the certificate is valid.
-fn names(kind: &str, dc: &str, domain: &str, node: Option<&str>, matches: &ArgMatches) -> Result<Vec<Name>, String> {
-    let mut names = flags::values(matches, "additional-dnsname");
+fn names(request: Request<'_>) -> Result<Vec<Name>, String> {
+    let Request { kind, dc, domain, node, more_names: mut names, more_addresses, .. } = request;
     names.extend(node.map(|node| format!("{node}.server.{dc}.{domain}")));
     names.push(format!("{kind}.{dc}.{domain}"));
     let usual = |text: &str| (text.to_owned(), true);
     let names = names.into_iter().map(|name| (name, false)).chain([usual("localhost")]);
-    let addresses = flags::values(matches, "additional-ipaddress").into_iter().map(|address| (address, false));
+    let addresses = more_addresses.into_iter().map(|address| (address, false));
     let addresses = addresses.chain((kind != "cli").then(|| usual("127.0.0.1")));
     let names = names.map(|(text, is_usual)| match text.as_str().try_into() {
         Ok(name) => Ok(Name { name: SanType::DnsName(name), text, is_usual }),

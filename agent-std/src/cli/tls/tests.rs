@@ -49,11 +49,11 @@ fn run(
 }
 
 fn authority(folder: &Path, args: &[&str]) -> Result<String, Failure> {
-    run(folder, &ca::CREATE, ca::create, args)
+    run(folder, &ca::CREATE, ca::run, args)
 }
 
 fn certificate(folder: &Path, args: &[&str]) -> Result<String, Failure> {
-    run(folder, &cert::CREATE, cert::create, args)
+    run(folder, &cert::CREATE, cert::run, args)
 }
 
 #[expect(deprecated, reason = "ring lacks post-quantum key exchange, which no peer of ours knows")]

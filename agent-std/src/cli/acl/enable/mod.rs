@@ -118,42 +118,43 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     manage(context, matches, &folder)?;
     // With the new token, all members are visible.
     let client = connect(context, matches, &folder)?;
-    let notes_tokens = agent_tokens::is_of_setup(&folder) || agent_tokens::are_noted(&client)?;
+    Ok(activate(context, &client, &folder)?)
+}
+
+/// Takes the next step in a cluster whose servers check tokens. `client` has a management token.
+pub(in crate::cli) fn activate(context: &mut Context<'_>, client: &Client, folder: &Path) -> Result<(), String> {
+    let notes_tokens = agent_tokens::is_of_setup(folder) || agent_tokens::are_noted(client)?;
     if notes_tokens {
-        agent_tokens::refuse_revoked(context, &client, &folder)?;
+        agent_tokens::refuse_revoked(context, client, folder)?;
     }
-    let mut members = agents(&client, &folder)?;
-    boards::leave_out(&client, &mut members)?;
-    let machines = machines(&client, &folder, &members)?;
-    let allows = allows_by_default(&client)?;
+    let mut members = agents(client, folder)?;
+    boards::leave_out(client, &mut members)?;
+    let machines = machines(client, folder, &members)?;
+    let allows = allows_by_default(client)?;
     if allows {
-        place::remember(&client, &folder)?;
+        place::remember(client, folder)?;
     }
     let mut new = Vec::new();
     for machine in &machines {
-        let known = folder::acls(&folder, &machine.name)?;
+        let known = folder::acls(folder, &machine.name)?;
         let tokens = known.as_ref().and_then(|acls| acls.tokens.clone());
         let secrets = tokens.clone().unwrap_or_else(Tokens::new);
-        rights::give(&client, machine, &secrets, allows, folder::is_gateway(&folder, &machine.name))?;
+        rights::give(client, machine, &secrets, allows, folder::is_gateway(folder, &machine.name))?;
         if tokens.is_none() {
             // Until the cluster denies by default, so must no agent.
             let acls = Acls { denies: !allows, tokens: Some(secrets) };
-            saved(context, &folder::write_acls(&folder, &machine.name, &acls)?);
+            saved(context, &folder::write_acls(folder, &machine.name, &acls)?);
             new.push(machine);
         }
     }
     if notes_tokens {
-        agent_tokens::remember(&client, &folder)?;
+        agent_tokens::remember(client, folder)?;
     }
     let waiting: Vec<&Member> = members.iter().filter(|one| one.is_waiting()).collect();
     if !new.is_empty() || !waiting.is_empty() {
         return hand_out(context, &new, &waiting, allows);
     }
-    if allows {
-        deny(context, &client, &folder, &members, &machines)
-    } else {
-        done(context, &client, &folder, &machines)
-    }
+    if allows { deny(context, client, folder, &members, &machines) } else { done(context, client, folder, &machines) }
 }
 
 /// Returns the API with the management token of the folder.
@@ -332,7 +333,7 @@ fn allows_by_default(client: &Client) -> Result<bool, String> {
 }
 
 /// Step 2: each agent gets its tokens. Unless the cluster `allows` by default, step 3 was done before these agents came.
-fn hand_out(context: &mut Context<'_>, new: &[&Machine], waiting: &[&Member], allows: bool) -> Outcome {
+fn hand_out(context: &mut Context<'_>, new: &[&Machine], waiting: &[&Member], allows: bool) -> Result<(), String> {
     let effect = if allows { "Nothing is refused" } else { "The cluster already refuses what no rule allows" };
     context.say(&format!("Step 2 of 3: each agent gets its own tokens. {effect}.\n"));
     let (servers, clients): (Vec<&Machine>, Vec<&Machine>) = new.iter().copied().partition(|machine| machine.is_server);
@@ -365,7 +366,7 @@ fn deny(
     folder: &Path,
     members: &[Member],
     machines: &[Machine],
-) -> Outcome {
+) -> Result<(), String> {
     context.say("Step 3 of 3: what no rule allows is refused.\n");
     context.say(&refusals::list(client, members, machines)?);
     if let Some(boards) = boards::refusals(client)? {
@@ -401,7 +402,7 @@ fn deny(
     Ok(())
 }
 
-fn done(context: &mut Context<'_>, client: &Client, folder: &Path, machines: &[Machine]) -> Outcome {
+fn done(context: &mut Context<'_>, client: &Client, folder: &Path, machines: &[Machine]) -> Result<(), String> {
     rights::end_transition(client)?;
     refusals::forget(client)?;
     let missing = missing(client, machines);
