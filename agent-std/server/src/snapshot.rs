@@ -18,6 +18,8 @@ use agent_base::{
     text::uuid,
     time::{unix_millis, unix_now},
 };
+use agent_core::wire::channel::Keys;
+use agent_health::remote::{REVOKED_KEYS, revoked_key};
 use agent_rpc::{
     RpcError,
     authorizer::{Access, Resource},
@@ -193,7 +195,8 @@ impl Server {
     /// Restores an archive. The whole archive is read and checked before the first piece goes to the log.
     async fn restore(&self, archive: Bytes, ignore_intentions: bool) -> Result<QueryMeta, Unanswered> {
         let refused = |error: String| Unanswered::from(CallError::refused(error));
-        let read = tokio::task::spawn_blocking(move || packed(&archive));
+        let live = self.store().state();
+        let read = tokio::task::spawn_blocking(move || packed(&archive, &live));
         let read = read.await.map_err(|error| refused(format!("failed to read snapshot: {error}")))?;
         let Packed { meta, bytes: mut packed, idle, features, has_mesh } = read.map_err(refused)?;
         for feature in features {
@@ -320,11 +323,13 @@ struct Packed {
     has_mesh: bool,
 }
 
-fn packed(archive: &[u8]) -> Result<Packed, String> {
+fn packed(archive: &[u8], live: &State) -> Result<Packed, String> {
     let now = unix_millis();
     let (meta, (state, idle)) =
         archive::read(archive, |from| State::read_consul(from, now).map_err(|error| error.to_string()))
             .map_err(|error| error.to_string())?;
+    // A removed board stays out. The leader changes the archive, so that servers of any version get the same state.
+    let state = state.with_revocations(live, REVOKED_KEYS, |secret| revoked_key(&Keys::of(secret).id()));
     // If gzip has saved less than a third, as with keys or archives as values, it is not worth the seconds that it takes.
     let is_dense = archive.len() as u64 > meta.size.unsigned_abs() / 3 * 2;
     let pack = || {

@@ -8,7 +8,7 @@
 
 use std::{io::Read, sync::Arc};
 
-use agent_base::clock::UnixTime;
+use agent_base::{clock::UnixTime, model::DirEntry};
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Refusal, RestoreError,
     command::CommandError,
+    kv::with_prefix,
     read_ahead::ReadAhead,
     snapshot_format,
     tables::{Change, Staged, State},
@@ -93,6 +94,27 @@ impl Change {
 }
 
 impl State {
+    /// Returns the state of an archive with the keys below `prefix` that the `live` state has. It loses each token for
+    /// whose secret `key_of` returns one of those keys.
+    #[must_use]
+    pub fn with_revocations(self, live: &State, prefix: &str, key_of: impl Fn(&str) -> String) -> State {
+        let mut revocations = with_prefix(&live.kv, prefix).peekable();
+        if revocations.peek().is_none() {
+            return self;
+        }
+        let mut change = Change::new(&self, self.newest_index(), 0);
+        for (_, entry) in revocations.filter(|(key, _)| !self.kv.contains_key(*key)) {
+            change.kv_put(DirEntry { session: String::new(), ..DirEntry::clone(entry) });
+        }
+        // A key must not take the last management token away.
+        for token in self.acl.tokens().filter(|token| !self.acl.manages(token)) {
+            if live.kv.contains_key(key_of(&token.secret_id).as_str()) {
+                change.state.acl.remove_token(&token.secret_id);
+            }
+        }
+        change.state
+    }
+
     /// Whether a restore has begun, and is not complete.
     pub fn has_restore_pieces(&self) -> bool {
         self.staged.is_some()
