@@ -9,7 +9,7 @@ use agent_core::wire::channel::ROLE;
 use serde_json::Value;
 
 /// How the description of a new token ends until the board has confirmed it. This is a stored format.
-const UNCONFIRMED: &str = " (not confirmed yet)";
+pub const UNCONFIRMED: &str = " (not confirmed yet)";
 
 /// The policies and tokens of a cluster, without their rules and secrets.
 pub struct BoardAcls {
@@ -66,16 +66,6 @@ pub fn description(board: &str) -> String {
 /// Returns the description of a token that its board has not confirmed yet.
 pub fn unconfirmed_description(board: &str) -> String {
     description(board) + UNCONFIRMED
-}
-
-/// Whether a token has that description.
-pub fn is_unconfirmed(token: &Value) -> bool {
-    text(token, "Description").ends_with(UNCONFIRMED)
-}
-
-/// Whether a board with these tokens, the newest first, has not confirmed its new one yet.
-pub fn is_rotating(tokens: &[Value]) -> bool {
-    matches!(tokens, [newest, _, ..] if is_unconfirmed(newest))
 }
 
 /// Returns the description that a token has once it is confirmed.
@@ -136,7 +126,6 @@ mod tests {
         let mut tokens = Vec::from(tokens.map(|(id, policies)| described(id, policies)));
         // As version 0.3.0 stores it. Never change this text.
         tokens.push(json!({ "AccessorID": "d", "Description": "board oven (not confirmed yet)" }));
-        assert!(is_unconfirmed(&tokens[3]));
         assert_eq!(ids(&BoardAcls::new(policies.to_vec(), tokens), "oven"), ["a", "b", "d"]);
     }
 }

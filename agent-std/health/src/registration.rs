@@ -35,14 +35,14 @@ pub fn reported_problem(tag: Option<&str>) -> Option<String> {
             "the servers require TLS. On Lictor's servers, enable `board_channel` and provision it with `lictor device \
              provision -cluster=DIR`. Consul's servers need a board with a TLS certificate"
         }
-        Some(SyncProblem::NoToken) => "it has no ACL token. Provision it with `lictor device provision -cluster=DIR`",
+        Some(SyncProblem::NoToken) => "it has no ACL token. `lictor device replace` gives it one",
         Some(SyncProblem::TokenRefused) => {
             "the servers refuse its ACL token. The token was deleted, has expired, or lacks the role lictor-board. \
-             `lictor device admit` adds the role, and `lictor device provision -cluster=DIR -replace` makes a new token"
+             `lictor device admit` adds the role, and `lictor device replace` makes a new token"
         }
         Some(SyncProblem::Denied) => {
             "its ACL token lacks a permission. Grant it node:write for its node and service:write for its services: \
-             repeat `lictor device provision` with -keep-token and a -service for each, or see `lictor device policy -h`"
+             run `lictor device set NAME` with a -service for each, or see `lictor device policy -h`"
         }
         Some(SyncProblem::NoChannel) => {
             "no server offers the encrypted channel that it requires. Upgrade the servers, and enable ACLs and \

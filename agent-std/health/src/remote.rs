@@ -53,7 +53,7 @@ pub fn refused(count: usize, is_minimum: bool) -> Finding {
         _ => format!("{count} boards are refused, because their tokens are unknown"),
     };
     let text = format!(
-        "{}{boards}. After a restore, `lictor device restore` brings boards back from their images. The servers' logs have \
+        "{}{boards}. After a restore, `lictor device restore` brings boards back. The servers' logs have \
          the addresses, which may also be those of strangers",
         if is_minimum { "at least " } else { "" }
     );

@@ -278,7 +278,7 @@ fn advice(why: Refusal) -> &'static str {
         Refusal::LacksGossipKey => ". Make the settings with all keys of `keyring -list`, the primary one first",
         Refusal::OtherGossipKey => {
             ". -encrypt-file must have a gossip key that the cluster has now. A remote board must keep its token, \
-             or get one from `device provision -rotate`, which needs -cluster here"
+             or get one from `device rotate`"
         }
         _ => "",
     }

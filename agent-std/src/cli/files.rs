@@ -22,7 +22,8 @@ const MOST: u64 = 64 << 10;
 /// Reads the files that a command line names. One of them may be `-` for standard input.
 pub struct Files<'a> {
     input: &'a mut dyn Read,
-    is_taken: bool,
+    /// Whether the standard input was read already.
+    pub is_taken: bool,
 }
 
 impl<'a> Files<'a> {
@@ -78,25 +79,6 @@ impl<'a> Files<'a> {
 pub fn previous(path: &str) -> Option<Vec<u8>> {
     let mut file = (!whole_file::is_special(Path::new(path))).then(|| File::open(path))?.ok()?;
     bounded(&mut file, path, MOST).ok()
-}
-
-/// The extension of [`copy_path`].
-pub const COPY: &str = "old";
-
-/// Returns the path at which an image with this token is kept when another one takes its place.
-pub fn copy_path(path: &str, secret: &str) -> String {
-    format!("{path}.{}.{COPY}", short_id(secret))
-}
-
-/// Returns the path at which an image is kept while its token is rotated. `path` has the new image or is its [`copy_path`], and
-/// `secret` is the new token. So the file only ever counts for this rotation.
-pub fn predecessor_path(path: &str, secret: &str) -> String {
-    let original = path.strip_suffix(&copy_path("", secret)).unwrap_or(path);
-    format!("{original}.{}.previous", short_id(secret))
-}
-
-fn short_id(secret: &str) -> String {
-    super::device::revoked::key_id(secret)[..8].to_owned()
 }
 
 /// Writes several images like [`write_private`]. If one fails, those before it get their previous content back.

@@ -18,6 +18,8 @@ use super::{
 pub const HTTP: &str = "HTTP API Options";
 /// Heading of a command's own flags.
 pub const OWN: &str = "Command Options";
+/// Heading of the flags that few users need, or that a newer command replaces.
+pub const ADVANCED: &str = "Advanced Options";
 
 /// Creates a boolean flag: `-name` or `-name=false`.
 pub fn switch(name: &'static str, help: &'static str) -> Arg {
@@ -54,6 +56,11 @@ pub fn list(name: &'static str, kind: &'static str, help: &'static str) -> Arg {
 /// Marks a flag that Consul does not have. It is hidden if we were started as `consul`.
 pub fn ours(flag: Arg) -> Arg {
     flag.hide_short_help(true)
+}
+
+/// Moves a flag below the heading [`ADVANCED`].
+pub fn advanced(flag: Arg) -> Arg {
+    flag.help_heading(ADVANCED)
 }
 
 /// Creates our `-format` flag, for commands that print data.
@@ -223,12 +230,17 @@ pub fn value<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a str> {
     matches.get_one::<String>(name).map(String::as_str)
 }
 
+/// Like [`value`], but the command need not have this flag.
+pub fn optional<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a str> {
+    matches.try_get_one::<String>(name).ok().flatten().map(String::as_str)
+}
+
 /// Returns the directory of the flag `-cluster`, if it was given.
 ///
 /// # Errors
 /// See [`check_agent`].
 pub fn cluster(context: &Context<'_>, matches: &ArgMatches) -> Result<Option<PathBuf>, String> {
-    let Some(given) = value(matches, "cluster") else { return Ok(None) };
+    let Some(given) = optional(matches, "cluster") else { return Ok(None) };
     check_agent(context, matches, given).map(|()| Some(cluster_directory(context, given)))
 }
 

@@ -4,6 +4,8 @@
 //! the next argument as their value. Flags end at the first positional argument, at `--`, or at a lone `-`. The result
 //! always has `--x=v` for every flag, then `--`, then the positional arguments. So clap can neither misread a value nor
 //! mistake a positional argument for a flag.
+//!
+//! If a command's arguments are not marked as trailing, its flags may also follow them.
 
 use agent_base::text::parse_bool;
 use clap::{Arg, Command};
@@ -13,9 +15,6 @@ use clap::{Arg, Command};
 pub const UINT: &str = "uint";
 /// In usage texts, the name of a value that is a signed number.
 pub const INT: &str = "int";
-
-/// The last words of the commands whose flags may also follow their arguments. These are only names, which begin with no hyphen.
-const FLAGS_AFTER_NAMES: [&str; 6] = ["history", "identify", "logs", "restart", "setup", "silence"];
 
 /// Why Go's flag package would refuse the arguments. The texts are the same as in Go.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,13 +60,15 @@ pub fn to_clap(command: &Command, args: &[String]) -> Result<Vec<String>, FlagEr
     let mut converted = Vec::with_capacity(args.len() + 1);
     let mut rest = args.iter();
     let mut plain = Vec::new();
+    let has_flags_after_names = command.get_positionals().any(|names| !names.is_trailing_var_arg_set());
     while let Some(arg) = rest.next() {
         if arg == "--" {
             break;
         }
-        let Some(body) = arg.strip_prefix('-').filter(|body| !body.is_empty()) else {
+        let is_number = |body: &str| !plain.is_empty() && body.starts_with(|first: char| first.is_ascii_digit());
+        let Some(body) = arg.strip_prefix('-').filter(|body| !body.is_empty() && !is_number(body)) else {
             plain.push(arg.clone());
-            if FLAGS_AFTER_NAMES.contains(&command.get_name()) {
+            if has_flags_after_names {
                 continue;
             }
             break;
@@ -191,6 +192,15 @@ mod tests {
         assert_eq!(convert(&["-on", "-", "-name"]).unwrap(), ["--on=true", "--", "-", "-name"]);
         assert_eq!(convert(&["-on", "--", "-name"]).unwrap(), ["--on=true", "--", "-name"]);
         assert_eq!(convert(&["", "-on"]).unwrap(), ["--", "", "-on"]);
+    }
+
+    #[test]
+    fn flags_may_follow_the_names_in_our_own_commands() {
+        let convert =
+            |path, args: [&str; 3]| to_clap(&crate::cli::find(path).unwrap().command(), &args.map(str::to_owned));
+        assert_eq!(convert("device restore", ["a", "-dry-run", "b"]).unwrap(), ["--dry-run=true", "--", "a", "b"]);
+        assert_eq!(convert("device report", ["a", "-5", "-within=1s"]).unwrap(), ["--within=1s", "--", "a", "-5"]);
+        assert_eq!(convert("kv put", ["a", "-cas", "b"]).unwrap(), ["--", "a", "-cas", "b"]);
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
 }
 
 /// Words that people try in a group of commands, and the commands that answer them.
-const MEANT: [(&str, &str, &str); 10] = [
+const MEANT: [(&str, &str, &str); 13] = [
     ("", "health", "status"),
     ("", "init", "setup"),
     ("", "install", "setup"),
@@ -61,7 +61,10 @@ const MEANT: [(&str, &str, &str); 10] = [
     ("", "overview", "status"),
     ("", "ps", "status"),
     ("", "top", "status"),
+    ("device", "create", "setup"),
     ("device", "delete", "remove"),
+    ("device", "edit", "set"),
+    ("device", "view", "show"),
     ("device", "reboot", "restart"),
     ("device", "reset", "restart"),
 ];

@@ -18,6 +18,15 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Other commands", &["version", "completion", "man"]),
 ];
 
+/// The same for `lictor device -h`.
+pub(super) const DEVICE_GROUPS: &[(&str, &[&str])] = &[
+    ("Boards", &["setup", "list", "show", "set", "replace", "rotate", "remove", "start", "stop", "restore"]),
+    ("Troubleshooting", &["logs", "restart", "identify"]),
+    ("OTA updates", &["key", "sign", "update"]),
+    ("Sleeping devices", &["add"]),
+    ("Advanced", &["provision", "flash", "configure", "credentials", "policy", "admit", "report"]),
+];
+
 /// The text below the groups.
 pub(super) const FIRST_STEPS: &str = concat!(
     "First steps:\n",
@@ -87,7 +96,17 @@ pub(super) fn summary(spec: &Spec) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::find;
+    use crate::cli::{commands, find};
+
+    #[test]
+    fn each_command_of_device_is_in_one_group() {
+        let mut grouped: Vec<&str> = DEVICE_GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+        let mut all: Vec<&str> = commands().iter().filter_map(|spec| spec.path.strip_prefix("device ")).collect();
+        grouped.sort_unstable();
+        all.sort_unstable();
+        assert_eq!(grouped, all);
+        assert!(DEVICE_GROUPS[0].1.len() <= 10);
+    }
 
     #[test]
     fn only_consuls_commands_have_a_second_summary() {

@@ -25,6 +25,20 @@ pub fn columns<R: AsRef<[String]>>(rows: &[R]) -> String {
     lines.join("\n")
 }
 
+/// Removes columns until the table has at most this `width`. `expendable` are their headers, in the order in which they go.
+pub fn narrow(rows: &mut [Vec<String>], width: usize, expendable: &[&str]) {
+    for header in expendable {
+        if columns(rows).lines().all(|line| line.chars().count() <= width) {
+            return;
+        }
+        if let Some(index) = rows[0].iter().position(|own| own == header) {
+            for row in &mut *rows {
+                row.remove(index);
+            }
+        }
+    }
+}
+
 /// Creates a row from the texts of its cells.
 pub fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
     cells.map(str::to_owned).to_vec()

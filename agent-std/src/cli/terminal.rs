@@ -16,6 +16,8 @@ pub struct Terminal {
     pub has_hints: bool,
     /// Whether standard input is a terminal, so that somebody can answer questions.
     pub can_ask: bool,
+    /// Whether standard output is a terminal, on which long lines wrap.
+    pub is_screen: bool,
     /// Whether standard output is a terminal that shows colours.
     pub has_colours: bool,
     /// The last request that has failed, for a hint.
@@ -30,6 +32,7 @@ impl Terminal {
         Terminal {
             has_hints: io::stderr().is_terminal(),
             can_ask: io::stdin().is_terminal(),
+            is_screen: io::stdout().is_terminal(),
             has_colours: io::stdout().is_terminal() && !is_set("NO_COLOR") && !is_dumb,
             failed: Arc::default(),
         }

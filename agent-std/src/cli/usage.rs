@@ -8,9 +8,9 @@ use clap::{Arg, Command};
 
 use super::{
     CommandKind, Spec, commands, find,
-    flags::{HTTP, OWN},
+    flags::{ADVANCED, HTTP, OWN},
     goflags,
-    overview::{FIRST_STEPS, GROUPS, summary},
+    overview::{DEVICE_GROUPS, FIRST_STEPS, GROUPS, summary},
 };
 
 /// Maximum width of help texts. Consul's texts have the same width.
@@ -26,7 +26,7 @@ pub fn overview(product: Product) -> String {
             text.push('\n');
         }
         Product::Lictor => {
-            groups(&mut text);
+            groups(&mut text, "", GROUPS);
             text.push_str(FIRST_STEPS);
         }
     }
@@ -50,6 +50,11 @@ pub fn of(product: Product, spec: &Spec) -> String {
         }
     }
     match spec.kind {
+        CommandKind::Group if spec.path == "device" => {
+            text.push('\n');
+            groups(&mut text, "device ", DEVICE_GROUPS);
+            text.push_str(&product.fill("`{cmd} device COMMAND -h` shows the flags and examples of a command.\n"));
+        }
         CommandKind::Group => {
             text.push_str("\nSubcommands:\n");
             list(&mut text, product, spec.path);
@@ -57,7 +62,7 @@ pub fn of(product: Product, spec: &Spec) -> String {
         CommandKind::Missing => {}
         CommandKind::Leaf { .. } => {
             let command = spec.command();
-            let sections = if product == Product::Lictor { [OWN, HTTP] } else { [HTTP, OWN] };
+            let sections = if product == Product::Lictor { [OWN, ADVANCED, HTTP] } else { [HTTP, OWN, ADVANCED] };
             for heading in sections {
                 section(&mut text, product, &command, heading);
             }
@@ -79,13 +84,14 @@ pub fn plain(product: Product, command: &Command) -> String {
     text
 }
 
-/// Appends all top-level commands in their groups, with aligned descriptions.
-fn groups(text: &mut String) {
-    let width = GROUPS.iter().flat_map(|(_, names)| *names).map(|name| name.len()).max().unwrap_or(0);
-    for (heading, names) in GROUPS {
+/// Appends commands in their groups, with aligned descriptions. Their paths begin with `prefix`.
+fn groups(text: &mut String, prefix: &str, groups: &[(&str, &[&str])]) {
+    let width = groups.iter().flat_map(|(_, names)| *names).map(|name| name.len()).max().unwrap_or(0);
+    for (heading, names) in groups {
         let _ = writeln!(text, "{heading}:");
-        for spec in names.iter().filter_map(|name| find(name)) {
-            let _ = writeln!(text, "    {:width$}    {}", spec.path, Product::Lictor.fill(summary(spec)));
+        for name in *names {
+            let description = find(&format!("{prefix}{name}")).map(summary).unwrap_or_default();
+            let _ = writeln!(text, "    {name:width$}    {}", Product::Lictor.fill(description));
         }
         text.push('\n');
     }

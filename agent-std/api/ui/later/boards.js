@@ -43,7 +43,7 @@ export default function boards(view) {
         sent && !row.Failed ? h('span', { class: 'dim' }, short(`${sent}B out, ${received}B in`)) : none(),
       ];
     },
-    empty(view, say.noBoards, 'lictor device provision -help'),
+    empty(view, say.noBoards, 'lictor device setup'),
     above,
   );
 }

@@ -90,8 +90,8 @@ async fn register_for_board(
         if required.is_empty() && !request.skip_node_update {
             log_seldom!(
                 warn,
-                "a board names a site that its token is not bound to, so it has none. `lictor device provision \
-                 -keep-token -site=NAME` binds it: node={:.128}",
+                "a board names a site that its token is not bound to, so it has none. `lictor device set \
+                 NAME -site=SITE` binds it: node={:.128}",
                 request.node.escape_debug().to_string()
             );
         }

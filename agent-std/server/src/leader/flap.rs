@@ -24,7 +24,7 @@ const RELEASE_AFTER: Duration = Duration::from_secs(150);
 /// What was observed, and the advice, for a board that fails repeatedly. The first sentence must fit into a row of
 /// `lictor history`.
 const UNPROBED: &str = "The board has failed more than once in ten minutes. Check its power and its link. If \
-    NAT or a firewall hides its gossip port, provision it with `lictor device provision -cluster=DIR -remote`";
+    NAT or a firewall hides its gossip port, convert it with `lictor device set NAME -remote`";
 
 /// The times at which members have failed.
 #[derive(Debug, Default)]

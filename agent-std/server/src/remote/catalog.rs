@@ -33,8 +33,8 @@ use crate::{
 const ALIVE: &str = "Remote board alive";
 const DUPLICATE: &str = "several boards use this name, so only one of them is monitored. Provision each board under \
                          a name of its own";
-const REVOKED: &str = "its ACL token was deleted, has expired, or has lost the role lictor-board or node:write. Repeat \
-                       `lictor device provision`, with -keep-token to repair it, or -replace for a new one";
+const REVOKED: &str = "its ACL token was deleted, has expired, or has lost the role lictor-board or node:write. \
+                       `lictor device restore` repairs it, and `lictor device replace` makes a new one";
 
 /// Handles heartbeats, and returns when their changes are committed. One that is refused does not affect the others.
 pub(crate) async fn accept(server: &Server, heartbeats: &[Arc<Forwarded>]) -> Vec<Receipt> {

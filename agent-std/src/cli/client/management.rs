@@ -53,6 +53,11 @@ impl Client {
         Ok(Client { timeout: Timeout::Management, ..Client::of(remote)? })
     }
 
+    /// Whether it sends the management token of this cluster directory.
+    pub fn has_token_of(&self, folder: &Path) -> bool {
+        read_token(&folder.join(MANAGEMENT).display().to_string()).is_ok_and(|token| self.remote.token == Some(token))
+    }
+
     /// Creates the client of a command with the flag `-cluster`.
     ///
     /// # Errors

@@ -9,7 +9,7 @@
 //! cluster/server-1/acl.hcl          its settings for ACLs, with its tokens
 //! cluster/server-1/boards.hcl       on servers: turns the encrypted channel for boards on
 //! cluster/server-1/gateway.hcl      on gateways of devices; `acl enable` gives them their rights
-//! cluster/boards.d/oven/            from `device setup`: the settings of a board, and the flash of an emulated one
+//! cluster/boards.d/oven/            the record of a board, its last image, and the flash of an emulated one
 //! ```
 
 use std::{
@@ -42,6 +42,9 @@ pub(in crate::cli) const GATEWAY_FILE: &str = "gateway.hcl";
 
 /// The config file of a server that says where alerts go.
 pub(in crate::cli) const ALERTS_FILE: &str = "alerts.hcl";
+
+/// The image that a board on a cable has last got, in its directory. It is made from the record.
+pub(in crate::cli) const BOARD_IMAGE: &str = "settings.img";
 
 /// A machine of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -192,9 +195,23 @@ pub(in crate::cli) fn acl_file(folder: &Path, machine: &str) -> PathBuf {
     folder.join(machine).join("acl.hcl")
 }
 
-/// Returns the directory with the files of a board. No machine can have a dot in its name.
+/// Returns the directory of all boards. No machine can have a dot in its name.
+pub(in crate::cli) fn boards(folder: &Path) -> PathBuf {
+    folder.join("boards.d")
+}
+
+/// Returns the directory with the files of a board. Bytes that a DNS label cannot have are percent-encoded.
 pub(in crate::cli) fn board(folder: &Path, name: &str) -> PathBuf {
-    folder.join("boards.d").join(name.to_ascii_lowercase())
+    let escape = |byte: u8| match byte.to_ascii_lowercase() {
+        plain @ (b'-' | b'0'..=b'9' | b'a'..=b'z') => char::from(plain).to_string(),
+        other => format!("%{other:02x}"),
+    };
+    boards(folder).join(name.bytes().map(escape).collect::<String>())
+}
+
+/// Returns the name of the board whose directory has this name.
+pub(in crate::cli) fn board_name(directory: &str) -> Option<String> {
+    agent_base::url::unescape(directory, false).ok()
 }
 
 /// Returns the machines that have settings for ACLs in `folder`, in the order of their names.

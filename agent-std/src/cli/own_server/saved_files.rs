@@ -46,7 +46,7 @@ const OF_OTHERS: [&str; 6] = [
     "/etc/unbound/unbound.conf.d/consul.conf",
 ];
 /// Files that only mean something while their program runs.
-const PASSING: [&str; 3] = ["emulator.pid", "emulator.log", "emulator.log.old"];
+const PASSING: [&str; 5] = [".lock", ".busy", "emulator.pid", "emulator.log", "emulator.log.old"];
 
 /// The content of [`MANIFEST`].
 #[derive(Debug, Serialize, Deserialize)]

@@ -266,7 +266,9 @@ fn report(context: &mut Context<'_>, server: &Server, state: &str) {
             context.say(&format!("\nBoards store this address, so reserve {address} for this machine in your router."))
         }
     }
-    if !fs::read_dir(folder::board(&server.home.cluster(), "")).is_ok_and(|mut boards| boards.next().is_some()) {
+    if !fs::read_dir(folder::boards(&server.home.cluster()))
+        .is_ok_and(|boards| boards.flatten().any(|it| it.path().is_dir()))
+    {
         context.say(&format!("\nNext, add a board:\n\n    {command} device setup"));
     }
 }

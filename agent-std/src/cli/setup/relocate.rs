@@ -11,7 +11,6 @@ use crate::cli::{
     client::text,
     cluster::{folder, update},
     context::Context,
-    device,
     own_server::{
         address, control, install,
         server::{NAME, Server},
@@ -58,9 +57,7 @@ pub(super) fn report(context: &mut Context<'_>, server: &mut Server) -> Result<(
     let list = |names: BTreeSet<&str>| agent_base::text::one_line(&Vec::from_iter(names).join(", "));
     if !outdated.is_empty() {
         context.say(&format!("These boards need new settings: {}", list(outdated)));
-        context.say(
-            "For each, repeat its `device setup` with all flags that it had, such as -remote, and add -keep-token.",
-        );
+        context.say("Connect each by USB, and run `device set NAME -cable`. An emulated board only needs its NAME.");
     }
     if !unknown.is_empty() {
         context
@@ -113,7 +110,7 @@ fn files_with(server: &Server, address: IpAddr) -> Vec<String> {
 
 /// Whether a board looks for a server at `address`. `None`: its settings are not in the cluster directory.
 fn has_seed(server: &Server, board: &str, address: IpAddr) -> Option<bool> {
-    let image = device::commands::setup::image_of(&server.home.cluster(), board)?;
+    let image = fs::read(folder::board(&server.home.cluster(), board).join(folder::BOARD_IMAGE)).ok()?;
     Some(Settings::decode(&image).ok()?.seeds.iter().any(|seed| mentions(seed, address)))
 }
 

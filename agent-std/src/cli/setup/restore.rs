@@ -18,6 +18,7 @@ use crate::cli::{
         folder::{self, GOSSIP_KEY, MANAGEMENT},
     },
     context::{Context, Outcome},
+    device::record::{access::Access, restore::after_snapshot},
     input::short,
     own_server::{
         address, control, first_token,
@@ -169,6 +170,8 @@ impl Backup {
         context.say(&format!(
             "The server is as in {path}. Later changes are lost, and tokens deleted since then are valid again."
         ));
+        let client = server.connect(context, &server.management_token())?;
+        after_snapshot(context, &Access { client, directory: Some(server.home.cluster()) });
         if plan::master_config(&server.home)?.is_some_and(|config| config.bootstrap_expect() == Some(1)) {
             context.say("If you have added servers since then, this is a second cluster: see \"Split cluster\" in the manual's troubleshooting.");
         }
@@ -205,7 +208,7 @@ impl Backup {
         context.say(
             "- other programs, and your files in other directories, such as scripts of checks and keys for OTA updates",
         );
-        context.say(&format!("Emulated boards start with `{} device setup NAME`.\n", context.product.command()));
+        context.say(&format!("Emulated boards start with `{} device start NAME`.\n", context.product.command()));
     }
 }
 

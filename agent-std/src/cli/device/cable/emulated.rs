@@ -1,30 +1,28 @@
 //! Boards that QEMU runs in the background. Each has a directory with its flash, its log and `emulator.json`.
 
 use std::{
-    fs, io,
+    fs,
     net::{IpAddr, Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket},
     ops::Range,
     path::{Path, PathBuf},
 };
 
-use agent_base::{bind, text::io_error_text};
+use agent_base::bind;
 use agent_embedded::provision::Settings;
 use serde::{Deserialize, Serialize};
 
 use super::{
     firmware,
     flash::{self, Places, Tool},
-    model::Model,
+    model::{Kind, Model},
     qemu::{Emulated, Forward, Machine},
 };
 use crate::cli::{
     background::Background,
     client::{Client, text},
-    cluster::folder,
-    context::{Context, Outcome},
-    device::commands::setup::{IMAGE, NEW_IMAGE},
+    cluster::folder::{self, BOARD_IMAGE},
+    device::{error::Error, record::store::delete},
     input::{credentials, short},
-    own_server::home::Home,
 };
 
 /// The gossip ports of emulated boards, which share the server's address. They begin above the ports of agents.
@@ -53,13 +51,8 @@ impl Emulator {
         Emulator { process: Background::new(&folder, "emulator"), folder }
     }
 
-    /// Whether it was added, and has joined once.
-    pub fn exists(&self) -> bool {
-        self.has_record() && self.folder.join(IMAGE).exists()
-    }
-
     /// Whether it was ever started.
-    pub fn has_record(&self) -> bool {
+    pub fn exists(&self) -> bool {
         self.record_path().exists()
     }
 
@@ -74,38 +67,30 @@ impl Emulator {
 
     /// Whether it is this kind of board, with this firmware.
     pub fn is(&self, model: &Model) -> bool {
-        self.record().is_ok_and(|own| Some(&own.board) == model.board.as_ref() && Some(own.firmware) == model.firmware)
+        self.record()
+            .is_ok_and(|own| Some(&own.board) == model.kind.board.as_ref() && Some(own.firmware) == model.firmware)
     }
 
-    /// Gives the board the firmware in `given`, a file or a directory. Its settings and its flash stay. Returns `false` if
-    /// it runs with other firmware, or if `model` is another kind of board.
+    /// Returns the kind of board and its firmware, if it exists.
+    pub fn kind(&self) -> Option<Kind> {
+        let Record { board, firmware, .. } = self.record().ok()?;
+        Some(Kind { board: Some(board), firmware: Some(firmware.display().to_string()), ..Kind::default() })
+    }
+
+    /// Gives the board `name` the firmware in `given`, a file or a directory. Its settings and its flash stay.
     ///
     /// # Errors
-    /// `given` has no firmware for this board, or the text names the file that cannot be written.
-    pub fn set_firmware(&self, given: &str, model: Option<&Model>) -> Result<bool, String> {
+    /// It runs with other firmware, `given` has none for it, or the text names the file that cannot be written.
+    pub fn set_firmware(&self, name: &str, given: &str) -> Result<(), String> {
         let mut record = self.record()?;
-        if model.is_some_and(|model| model.board.as_ref() != Some(&record.board)) {
-            return Ok(false);
-        }
         let path = firmware::find(Some(given), Some(&record.board))?;
         let path = std::path::absolute(&path).unwrap_or(path);
-        if self.is_running() {
-            return Ok(path == record.firmware);
+        if self.is_running() && path != record.firmware {
+            return Err(format!("{name} runs with other firmware: use `device stop` first"));
         }
         record.firmware = path;
         record.describe()?;
-        self.save(&record).map(|()| true)
-    }
-
-    /// Keeps other commands from choosing a port, until the result is dropped. They only hold it for a few requests.
-    ///
-    /// # Errors
-    /// The text names the directory.
-    pub fn lock_ports(&self) -> Result<fs::File, String> {
-        let boards = self.folder.parent().unwrap_or(&self.folder);
-        Home::create(boards)?;
-        let locked = fs::File::open(boards).and_then(|file| file.lock().map(|()| file));
-        locked.map_err(|error| format!("Error locking {}: {}", boards.display(), io_error_text(&error)))
+        self.save(&record)
     }
 
     /// Checks that this machine still has the address in the settings of the board `name`.
@@ -115,8 +100,8 @@ impl Emulator {
     pub fn check_address(&self, name: &str) -> Result<(), String> {
         match address_in(&self.folder).map(|address| *address.ip()) {
             Some(ip) if bind::is_missing(ip.into()) => Err(format!(
-                "{name} has the address {ip} in its settings, which this machine does not have. If the server has moved, repeat \
-                 the command that added the board, with -keep-token"
+                "{name} has the address {ip} in its settings, which this machine does not have. If the server has moved, run \
+                 `device set {name}`"
             )),
             _ => Ok(()),
         }
@@ -150,25 +135,25 @@ impl Emulator {
         Ok(SocketAddrV4::new(ip, port))
     }
 
-    /// Writes the settings in `image` to the flash of a board that is not running.
+    /// Writes the image in its directory to the flash of a board that is not running.
     ///
     /// # Errors
     /// The text names the file.
-    pub fn create(&self, model: &Model, image: &Path) -> Result<(), String> {
+    pub fn create(&self, model: &Model) -> Result<(), String> {
         let mac = self.record().map_or_else(|_| random_mac(), |before| Ok(before.mac))?;
         let firmware = model.firmware.clone().ok_or("An emulated board needs firmware")?;
-        let record = Record { board: model.board.clone().unwrap_or_default(), firmware, mac };
+        let record = Record { board: model.kind.board.clone().unwrap_or_default(), firmware, mac };
         let (machine, places) = record.describe()?;
         let (firmware, flash) = (record.firmware.display().to_string(), self.folder.join(FLASH));
-        Emulated { machine, firmware: &firmware, flash: &flash, places }.write(Some(&read(image)?), None)?;
+        Emulated { machine, firmware: &firmware, flash: &flash, places }.write(Some(&read(&self.folder)?), None)?;
         self.save(&record)
     }
 
-    /// Switches the board on. `image` has its settings.
+    /// Switches the board on.
     ///
     /// # Errors
     /// A file is missing, or QEMU is.
-    pub fn start(&self, image: &Path) -> Result<(), String> {
+    pub fn start(&self) -> Result<(), String> {
         let record = self.record()?;
         if record.firmware.try_exists().is_ok_and(|exists| !exists) {
             let path = record.firmware.display();
@@ -179,24 +164,25 @@ impl Emulator {
         let (machine, places) = record.describe()?;
         let firmware = record.firmware.display().to_string();
         let emulated = Emulated { machine, firmware: &firmware, flash: Path::new(FLASH), places };
-        self.process.start(emulated.command(Some(&read(image)?), None, Some(&record.mac), Forward::Gossip)?)
+        self.process.start(emulated.command(Some(&read(&self.folder)?), None, Some(&record.mac), Forward::Gossip)?)
     }
 
-    /// Switches the board off. Unless it `stays` the same board, it also loses its flash and its identity.
-    ///
-    /// # Errors
-    /// It still runs, or a file cannot be deleted.
-    pub fn discard(&self, stays: bool) -> Result<(), String> {
-        self.process.stop()?;
-        for path in [self.record_path(), self.folder.join(FLASH)].iter().filter(|_| !stays) {
-            match fs::remove_file(path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(format!("Error deleting {}: {}", path.display(), io_error_text(&error)));
-                }
-                _ => {}
-            }
-        }
-        Ok(())
+    /// Switches the board off. Returns whether it was running.
+    pub fn stop(&self) -> Result<bool, Error> {
+        Ok(self.process.stop()?)
+    }
+
+    /// Switches the board off, and deletes its flash and its identity.
+    pub fn erase(&self) -> Result<(), Error> {
+        self.stop()?;
+        let files = [FLASH, "emulator.pid", "emulator.log", "emulator.log.old", "emulator.json"];
+        files.iter().try_for_each(|file| delete(&self.folder.join(file)))
+    }
+
+    /// Like [`Emulator::erase`], and also deletes the image, which a real board has too.
+    pub fn delete_files(&self) -> Result<(), Error> {
+        self.erase()?;
+        delete(&self.folder.join(BOARD_IMAGE))
     }
 
     fn record_path(&self) -> PathBuf {
@@ -224,37 +210,17 @@ impl Record {
     }
 }
 
-/// Runs `device setup -stop`.
-pub(crate) fn stop(context: &mut Context<'_>, cluster: &Path, names: &[String]) -> Outcome {
-    if names.is_empty() {
-        return Err("Missing NAME argument".into());
-    }
-    let mut failures = Vec::new();
-    for name in names {
-        let emulator = Emulator::new(cluster, name);
-        if !emulator.has_record() {
-            failures.push(format!("You have no emulated board {name}. To switch a real board off, unplug it"));
-            continue;
-        }
-        let again = format!("`{} device setup {name}` starts it again.", context.product.command());
-        match emulator.process.stop() {
-            Ok(true) => context.say(&format!("{name} has lost its power. {again}")),
-            Ok(false) => context.say(&format!("{name} was already off. {again}")),
-            Err(why) => failures.push(why),
-        }
-    }
-    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
-}
-
 /// Returns the address in the settings of the board with this directory.
 fn address_in(folder: &Path) -> Option<SocketAddrV4> {
-    let image = [IMAGE, NEW_IMAGE].iter().find_map(|file| read(&folder.join(file)).ok())?;
+    let image = read(folder).ok()?;
     let (ip, port) = Settings::decode(&image).ok()?.advertise?;
     Some(SocketAddrV4::new(ip.into(), port)).filter(|_| PORTS.contains(&port))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    short(path, &path.display().to_string())
+/// Returns the image of the board with this directory.
+fn read(folder: &Path) -> Result<Vec<u8>, String> {
+    let path = folder.join(BOARD_IMAGE);
+    short(&path, &path.display().to_string())
 }
 
 /// Returns a locally administered address.

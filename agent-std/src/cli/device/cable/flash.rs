@@ -21,8 +21,8 @@ use super::{
 };
 use crate::cli::{
     CommandKind, Spec,
-    context::{Context, Failure, Outcome, single},
-    device::image::settings,
+    context::{Context, Outcome, single},
+    device::{error::Error, image::settings},
     files::{self, Files},
     flags,
 };
@@ -123,11 +123,57 @@ const STAY_IN_BOOT_LOADER: [&str; 2] = ["--after", "no-reset"];
 /// An image to write: its file, and its address.
 type Image<'a> = (&'a str, u64);
 
+/// What is to be written where. The fields are the flags of [`SPEC`].
+#[derive(Default)]
+pub(crate) struct Request<'a> {
+    pub firmware: Option<&'a str>,
+    pub board: Option<&'a str>,
+    pub chip: Option<&'a str>,
+    pub settings: Option<&'a str>,
+    pub partition: Option<&'a str>,
+    pub address: Option<&'a str>,
+    pub credentials: Option<&'a str>,
+    pub uf2: Option<&'a str>,
+    pub flash: Option<&'a str>,
+    pub port: Option<&'a str>,
+    pub mac: Option<&'a str>,
+    pub is_printed: bool,
+    /// The firmware only says where the settings go. The board may have a newer one from an OTA update.
+    pub keeps_firmware: bool,
+}
+
+/// Refuses the first of these flags that has a value. `why` continues a sentence that begins with the flag.
+pub(crate) fn refuse(flags: &[(&str, Option<&str>)], why: &str) -> Result<(), String> {
+    let given = flags.iter().find(|(_, value)| value.is_some_and(|value| !value.is_empty()));
+    given.map_or(Ok(()), |(name, _)| Err(format!("-{name} {why}")))
+}
+
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
-    let mut commands = commands(context, matches)?;
-    if flags::is_on(matches, "print") {
+    let args = flags::values(matches, "args");
+    let firmware = if args.is_empty() { None } else { Some(single(&args, "")?) };
+    let request = Request {
+        firmware: firmware.as_deref(),
+        board: flags::value(matches, "board"),
+        chip: flags::value(matches, "chip"),
+        settings: flags::value(matches, "settings"),
+        partition: flags::value(matches, "partition"),
+        address: flags::value(matches, "address"),
+        credentials: flags::value(matches, "credentials"),
+        uf2: flags::value(matches, "uf2"),
+        flash: flags::value(matches, "flash"),
+        port: flags::value(matches, "port"),
+        mac: flags::value(matches, "mac"),
+        is_printed: flags::is_on(matches, "print"),
+        keeps_firmware: false,
+    };
+    let mut commands = commands(context, &request)?;
+    if request.is_printed {
         commands.iter().for_each(|command| context.say(&words(command)));
         return Ok(());
+    }
+    if let Some(out) = request.uf2 {
+        let size = std::fs::metadata(out).map_or(0, |file| file.len());
+        context.say(&format!("Wrote {size} bytes to {out}: copy it to the board's drive"));
     }
     let Some(last) = commands.pop() else { return Ok(()) };
     commands.into_iter().try_for_each(|command| run_tool(context, command))?;
@@ -137,27 +183,24 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 /// Checks the files, and returns the commands that write them to the board. With `-uf2`, it writes that file, and there are none.
-pub(crate) fn commands(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Vec<Command>, Failure> {
-    if only_settings::FLAGS.iter().any(|flag| flags::value(matches, flag).is_some()) {
-        return only_settings::commands(context, matches);
+pub(crate) fn commands(context: &mut Context<'_>, request: &Request<'_>) -> Result<Vec<Command>, Error> {
+    if request.partition.is_some() || request.address.is_some() {
+        return only_settings::commands(context, request);
     }
-    let value = |name: &str| flags::value(matches, name);
-    let args = flags::values(matches, "args");
-    let given = if args.is_empty() { None } else { Some(single(&args, "")?) };
-    let path = firmware::find(given.as_deref(), value("board"))?;
+    let path = firmware::find(request.firmware, request.board)?;
     let firmware = path.display().to_string();
     let wrong = |why| format!("Error in {firmware}: {why}");
     let program = firmware::read(&path).map_err(wrong)?;
     let places = places(&program).map_err(wrong)?;
-    let (tool, name) = tool(value("board"), value("chip"))?;
+    let (tool, name) = tool(request.board, request.chip)?;
     if !matches!(tool, Tool::Qemu(_)) {
-        flags::refuse(matches, &["flash", "mac"], "is only for boards that QEMU emulates")?;
+        refuse(&[("flash", request.flash), ("mac", request.mac)], "is only for boards that QEMU emulates")?;
     }
     if matches!(tool, Tool::ProbeRs(_)) {
-        flags::refuse(matches, &["port"], "is only for boards that QEMU emulates, and for an ESP32")?;
+        refuse(&[("port", request.port)], "is only for boards that QEMU emulates, and for an ESP32")?;
     }
     let product = Mark::find(&program);
-    if let Some((product, board)) = product.zip(value("board")).filter(|(product, board)| product != board) {
+    if let Some((product, board)) = product.zip(request.board).filter(|(product, board)| product != board) {
         // Our boards' hardware may run a product, which then names its chip.
         return Err(wrong(format!(
             "this is the firmware of {product}, and not of {board}. For that, pass -board={product} and -chip"
@@ -172,8 +215,8 @@ pub(crate) fn commands(context: &mut Context<'_>, matches: &ArgMatches) -> Resul
         return Err(wrong(format!("this is firmware for an ARM processor, and not for an {name}")).into());
     }
     if !matches!(tool, Tool::Qemu(_))
-        && value("uf2").is_none()
-        && [value("settings"), value("credentials")].contains(&Some("-"))
+        && request.uf2.is_none()
+        && [request.settings, request.credentials].contains(&Some("-"))
     {
         return Err("probe-rs and espflash read the images themselves: give a file instead of \"-\"".into());
     }
@@ -183,25 +226,25 @@ pub(crate) fn commands(context: &mut Context<'_>, matches: &ArgMatches) -> Resul
         return Err(wrong(why.to_owned()).into());
     }
     let mut files = Files::new(context.input);
-    let settings = value("settings").map(|path| files.read(path)).transpose()?;
-    if let (Some(path), Some(bytes)) = (value("settings"), &settings) {
+    let settings = request.settings.map(|path| files.read(path)).transpose()?;
+    if let (Some(path), Some(bytes)) = (request.settings, &settings) {
         Settings::decode(bytes).map_err(|why| format!("Error in {path}: {why}"))?;
     }
-    let credentials = value("credentials").map(|path| files.read(path)).transpose()?;
-    if let (Some(path), Some(bytes)) = (value("credentials"), &credentials) {
+    let credentials = request.credentials.map(|path| files.read(path)).transpose()?;
+    if let (Some(path), Some(bytes)) = (request.credentials, &credentials) {
         Credentials::decode(bytes).map_err(|why| format!("Error in {path}: {why}"))?;
     }
     let warning = settings.as_deref().and_then(|bytes| settings::unreachable(&Settings::decode(bytes).ok()?));
     if let Some(warning) = warning.filter(|_| !matches!(tool, Tool::Qemu(_))) {
         context.complain(&warning);
     }
-    let needs_wifi = matches!(tool, Tool::Espflash(_)) || value("board") == Some(PICO_W);
+    let needs_wifi = matches!(tool, Tool::Espflash(_)) || request.board == Some(PICO_W);
     let network = if needs_wifi { Some(Network::Wifi) } else { firmware::network(&program) };
     if let Some(warning) = settings.as_deref().and_then(|image| network_warning(network?, image)) {
         context.complain(warning);
     }
     let unused =
-        value("board").zip(settings.as_deref()).and_then(|(board, bytes)| settings::unused_country(board, bytes));
+        request.board.zip(settings.as_deref()).and_then(|(board, bytes)| settings::unused_country(board, bytes));
     if let Some(warning) = unused.filter(|_| !matches!(tool, Tool::Espflash(_))) {
         context.complain(warning);
     }
@@ -211,19 +254,29 @@ pub(crate) fn commands(context: &mut Context<'_>, matches: &ArgMatches) -> Resul
         (None, _) => Ok(None),
     };
     let images = [
-        place(value("settings"), places.settings, NO_SETTINGS)?,
-        place(value("credentials"), places.credentials, "credentials (no symbol _credentials_start)")?,
+        place(request.settings, places.settings, NO_SETTINGS)?,
+        place(request.credentials, places.credentials, "credentials (no symbol _credentials_start)")?,
     ];
-    if let Some(out) = value("uf2") {
+    if let Some(out) = request.uf2 {
         if name != "RP2040" {
             return Err(format!("-uf2 is for boards with an RP2040, and not for {name}").into());
         }
         let at = images.iter().zip([&settings, &credentials]);
         let images: Vec<_> = at.filter_map(|(image, bytes)| Some(((*image)?.1, bytes.as_deref()?))).collect();
-        write_uf2(context, matches, out, &uf2::file(&program, &images).map_err(wrong)?)?;
+        let bytes = match images.first() {
+            Some((address, image)) if request.keeps_firmware => uf2::image(*address as u32, image),
+            _ => uf2::file(&program, &images),
+        };
+        write_uf2(context, request, out, &bytes.map_err(wrong)?)?;
         return Ok(Vec::new());
     }
     let images: Vec<Image<'_>> = images.into_iter().flatten().collect();
+    if request.keeps_firmware
+        && let [(image, address)] = images[..]
+    {
+        let board = only_settings::Board { chip: &name, port: request.port, is_printed: request.is_printed };
+        return Ok(board.write(tool, &format!("{address:#x}"), image));
+    }
     let commands = match tool {
         Tool::ProbeRs(_) => probe_rs(&name, &firmware, &images),
         Tool::Espflash(_) => {
@@ -232,24 +285,24 @@ pub(crate) fn commands(context: &mut Context<'_>, matches: &ArgMatches) -> Resul
                 table => table,
             };
             let mut commands = espflash(&name, &firmware, table.as_deref(), &images)?;
-            if let Some(port) = value("port") {
+            if let Some(port) = request.port {
                 for command in &mut commands {
                     command.args(["--port", port]);
                 }
             }
-            if !flags::is_on(matches, "print") {
+            if !request.is_printed {
                 context.complain("If you hold the button BOOT to connect the board, press RESET afterwards: it does not start by itself.");
             }
             commands
         }
         Tool::Qemu(machine) => {
-            let flash = value("flash").map_or_else(
-                || qemu::default_flash(Path::new(""), &name, value("settings").zip(settings.as_deref()), places),
+            let flash = request.flash.map_or_else(
+                || qemu::default_flash(Path::new(""), &name, request.settings.zip(settings.as_deref()), places),
                 PathBuf::from,
             );
             let emulated = Emulated { machine, firmware: &firmware, flash: &flash, places };
-            let command = emulated.command(settings.as_deref(), value("port"), value("mac"), Forward::GossipAndDns)?;
-            if !flags::is_on(matches, "print") {
+            let command = emulated.command(settings.as_deref(), request.port, request.mac, Forward::GossipAndDns)?;
+            if !request.is_printed {
                 emulated.write(settings.as_deref(), credentials.as_deref())?;
             }
             vec![command]
@@ -270,23 +323,21 @@ fn network_warning(network: Network, image: &[u8]) -> Option<&'static str> {
     }
 }
 
-fn write_uf2(context: &mut Context<'_>, matches: &ArgMatches, out: &str, bytes: &[u8]) -> Result<(), Failure> {
+fn write_uf2(context: &mut Context<'_>, request: &Request<'_>, out: &str, bytes: &[u8]) -> Result<(), Error> {
     crate::cli::device::ota::key::check_replaceable(out)?;
-    if flags::is_on(matches, "print") {
+    if request.is_printed {
         context.say(&format!("Would write {} bytes to {out}", bytes.len()));
         return Ok(());
     }
-    files::write_private(out, bytes)?;
-    context.say(&format!("Wrote {} bytes to {out}: copy it to the board's drive", bytes.len()));
-    Ok(())
+    Ok(files::write_private(out, bytes)?)
 }
 
 /// Returns the tool for the board that the flags select, and the name by which the tool knows this board.
-pub(crate) fn tool(board: Option<&str>, chip: Option<&str>) -> Result<(Tool, String), Failure> {
+pub(crate) fn tool(board: Option<&str>, chip: Option<&str>) -> Result<(Tool, String), Error> {
     match (board, chip) {
-        (Some(name), Some(_)) if BOARDS.iter().any(|(known, _)| *known == name) => Err(Failure::Usage(format!(
-            "The {name} is one of lictor's own boards: give -board or -chip, and not both."
-        ))),
+        (Some(name), Some(_)) if BOARDS.iter().any(|(known, _)| *known == name) => {
+            Err(Error::Usage(format!("The {name} is one of lictor's own boards: give -board or -chip, and not both.")))
+        }
         (_, Some(chip)) => Ok(match firmware::plain_chip(chip).as_str() {
             "rp2040" => (Tool::ProbeRs(""), "RP2040".to_owned()),
             "stm32h743" => (Tool::ProbeRs(""), "STM32H743ZITx".to_owned()),
@@ -301,7 +352,7 @@ pub(crate) fn tool(board: Option<&str>, chip: Option<&str>) -> Result<(Tool, Str
                 Err(format!("No board {name:?}: there are {names}; for another one give its -chip").into())
             }
         },
-        (None, None) => Err(Failure::Usage("One of -board and -chip is needed.".to_owned())),
+        (None, None) => Err(Error::Usage("One of -board and -chip is needed.".to_owned())),
     }
 }
 
@@ -470,8 +521,8 @@ mod tests {
     #[test]
     fn what_is_missing_is_named() {
         let no_board = tool(Some("arduino"), None).unwrap_err();
-        assert!(matches!(no_board, Failure::Text(text) if text.contains("lm3s6965evb") && text.contains("-chip")));
-        assert!(matches!(tool(None, None), Err(Failure::Usage(_))));
+        assert!(matches!(no_board, Error::Message(text) if text.contains("lm3s6965evb") && text.contains("-chip")));
+        assert!(matches!(tool(None, None), Err(Error::Usage(_))));
         assert_eq!(tool(None, Some("STM32F767ZITx")).unwrap().1, "STM32F767ZITx");
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("text").display().to_string();
@@ -492,8 +543,7 @@ mod tests {
         for (board, wifi, is_missing) in
             [("esp32-c3", "", true), ("esp32-c3", "barn", false), ("pico-w", "", true), ("w5500-evb-pico", "", false)]
         {
-            let image =
-                settings::image(&format!(r#"{{"wifi": "{wifi}"}}"#), settings::Secrets::default(), &[]).unwrap();
+            let image = settings::image(&format!(r#"{{"wifi": "{wifi}"}}"#), settings::Secrets::default()).unwrap();
             std::fs::write(&path, image).unwrap();
             let board = format!("-board={board}");
             let args = ["device", "flash", &board, &format!("-settings={path}"), &program];
@@ -508,7 +558,7 @@ mod tests {
         let path = folder.path().join("image").display().to_string();
         let (_folder, program) = program();
         let settings = r#"{"wifi": "barn", "country": "DE"}"#;
-        std::fs::write(&path, settings::image(settings, settings::Secrets::default(), &[]).unwrap()).unwrap();
+        std::fs::write(&path, settings::image(settings, settings::Secrets::default()).unwrap()).unwrap();
         for (board, is_unused) in [("esp32-c3", false), ("pico-w", true)] {
             let args = ["device", "flash", &format!("-board={board}"), &format!("-settings={path}"), &program];
             let ran = run_with(Product::Lictor, &args, &[], "");

@@ -5,22 +5,20 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use agent_base::{os, text::io_error_text};
-use clap::ArgMatches;
+use agent_base::os;
 
 use super::{
-    firmware::Network,
     flash::{self, Tool},
     model::Model,
 };
 use crate::cli::{
     ask,
     context::Context,
-    device::image::settings::{self, Secrets},
-    files::Files,
-    flags,
+    device::{
+        error::Error,
+        image::settings::{self, Secrets},
+    },
     interrupt::Interrupt,
-    nested,
 };
 
 /// The label of the drive that an RP2040 shows while it waits for firmware.
@@ -45,106 +43,83 @@ enum Link {
 }
 
 /// The name and the password of a network.
-struct Wifi {
-    name: String,
-    password: String,
+pub struct Wifi {
+    pub name: String,
+    pub password: String,
 }
 
-/// Everything that is needed from the user's desk.
+/// A board on its cable, or an emulator.
 pub(crate) struct Hardware {
+    pub model: Model,
     link: Link,
-    wifi: Option<Wifi>,
-    /// The board keeps the firmware that it has, of which we know nothing.
-    gets_only_settings: bool,
 }
 
 impl Hardware {
-    /// Looks for the tool and the board first, because the answers are useless without them.
+    /// Looks for the tool and the board.
     ///
     /// # Errors
-    /// One of them is missing, a flag does not fit the board, or there are several `boards` for one cable.
-    pub fn find(context: &mut Context<'_>, matches: &ArgMatches, model: &Model, boards: usize) -> Result<Self, String> {
-        if boards > 1 && !model.is_emulated() {
-            return Err("Give one NAME: only emulated boards can be added together".to_owned());
-        }
-        // Only the owner of a product knows whether it has a radio.
-        if !model.needs_wifi() && !flags::is_given(matches, "chip") {
-            flags::refuse(matches, &["wifi", "wifi-password-file"], "is only for boards with Wi-Fi")?;
-        }
-        if model.network == Some(Network::Ethernet) {
-            let why = "has no effect, because this firmware uses Ethernet. For a Pico W, the Pico SDK needs -DPICO_BOARD=pico_w";
-            flags::refuse(matches, &["wifi", "wifi-password-file"], why)?;
-        }
-        let link = link(context, matches, model)?;
-        let wants_wifi =
-            model.needs_wifi() || ["wifi", "wifi-password-file"].iter().any(|it| flags::is_given(matches, it));
-        let wifi = wants_wifi.then(|| wifi(context, matches)).transpose()?;
-        Ok(Hardware { link, wifi, gets_only_settings: model.firmware.is_none() })
+    /// One of them is missing, or the `port` does not fit the board.
+    pub fn find(context: &mut Context<'_>, model: Model, port: Option<&str>) -> Result<Self, String> {
+        Ok(Hardware { link: link(context, port, &model)?, model })
     }
 
-    /// The flags for `device provision`, which reads [`Hardware::wifi_password`] from its standard input.
-    pub fn wifi_flags(&self) -> Vec<String> {
-        let flags = |wifi: &Wifi| [format!("-wifi={}", wifi.name), "-wifi-password-file=-".to_owned()];
-        self.wifi.iter().flat_map(flags).collect()
-    }
-
-    pub fn wifi_password(&self) -> &str {
-        self.wifi.as_ref().map_or("", |wifi| &wifi.password)
-    }
-
-    /// Writes the firmware, if there is one, and the settings in `image` to a real board, which then starts.
+    /// Writes the settings in `image` to a real board, and perhaps its firmware. The board then starts.
     ///
     /// # Errors
     /// The tool has failed, or the user has interrupted it.
     pub fn flash(
         &self,
         context: &mut Context<'_>,
-        matches: &ArgMatches,
-        model: &Model,
         image: &Path,
+        writes_firmware: bool,
         interrupt: &Interrupt,
-    ) -> Result<(), String> {
-        let mut args = nested::pass_on(matches, &["chip", "partition", "address"]);
-        args.extend(model.board.iter().map(|board| format!("-board={board}")));
-        args.push(format!("-settings={}", image.display()));
+    ) -> Result<(), Error> {
+        let Model { kind, firmware, .. } = &self.model;
         let file = image.with_extension("uf2");
+        let mut request = flash::Request {
+            firmware: firmware.as_deref().map(text_of).transpose()?,
+            board: kind.board.as_deref(),
+            chip: kind.chip.as_deref(),
+            partition: kind.partition.as_deref(),
+            address: kind.address.as_deref(),
+            settings: Some(text_of(image)?),
+            keeps_firmware: !writes_firmware,
+            ..flash::Request::default()
+        };
         match &self.link {
             Link::Emulator => return Ok(()),
-            Link::Port(port) => args.push(format!("-port={port}")),
+            Link::Port(port) => request.port = Some(port),
             Link::Probe => {}
-            Link::Drive(_) => args.push(format!("-uf2={}", file.display())),
+            Link::Drive(_) => request.uf2 = Some(text_of(&file)?),
         }
-        args.extend(model.firmware.iter().map(|firmware| firmware.display().to_string()));
-        let commands = flash::commands(context, &nested::matches(&flash::SPEC, &args)?);
-        for command in commands.map_err(|failure| nested::text(&flash::SPEC, failure))? {
+        for command in flash::commands(context, &request)? {
             interrupt.check()?;
             flash::run_tool(context, command)?;
         }
         let Link::Drive(drive) = &self.link else { return Ok(()) };
-        let what = if model.firmware.is_some() { "firmware" } else { "settings" };
+        let what = if writes_firmware && firmware.is_some() { "firmware" } else { "settings" };
         context.complain(&format!("Copying the {what} to {}", drive.display()));
         let copied = copy_to_drive(&file, drive);
         // It contains the board's secrets.
         let _ = fs::remove_file(&file);
-        copied.map_err(|error| format!("Error writing to {}: {}", drive.display(), io_error_text(&error)))
+        copied.map_err(Error::file("writing to", drive))
     }
 
     /// Returns what to check if the servers have heard nothing from the board.
-    pub fn advice(&self) -> String {
-        let network = match (&self.link, &self.wifi) {
-            (Link::Emulator, _) => {
+    pub fn advice(&self, wifi: &str) -> String {
+        let network = match &self.link {
+            Link::Emulator => {
                 return "Check that the firmware is for this kind of board, and that no firewall keeps it from this machine's own address.".to_owned();
             }
-            (_, Some(wifi)) => format!(
-                "Check the password of the Wi-Fi network {:?}, that it has 2.4 GHz and WPA2, and that it is no guest network",
-                wifi.name
+            _ if !wifi.is_empty() => format!(
+                "Check the password of the Wi-Fi network {wifi:?}, that it has 2.4 GHz and WPA2, and that it is no guest network"
             ),
-            (_, None) if self.gets_only_settings => {
+            _ if self.model.firmware.is_none() => {
                 "The settings have no Wi-Fi network: unless the firmware has its own network, pass -wifi".to_owned()
             }
-            (_, None) => "Check the board's network cable, and that the network has a DHCP server".to_owned(),
+            _ => "Check the board's network cable, and that the network has a DHCP server".to_owned(),
         };
-        if self.gets_only_settings {
+        if self.model.firmware.is_none() {
             return format!(
                 "{network}. Check that the firmware reads its settings from this place, and that ports 8300 (TCP) and 8301 \
                  (TCP and UDP) are open in the server's firewall. The board's serial port has its log."
@@ -157,11 +132,14 @@ impl Hardware {
     }
 }
 
-fn link(context: &mut Context<'_>, matches: &ArgMatches, model: &Model) -> Result<Link, String> {
-    let port = flags::value(matches, "port");
+fn text_of(path: &Path) -> Result<&str, Error> {
+    path.to_str().ok_or_else(|| Error::invalid(path.display(), "the path is not UTF-8"))
+}
+
+fn link(context: &mut Context<'_>, port: Option<&str>, model: &Model) -> Result<Link, String> {
     match model.tool {
         Tool::Qemu(machine) => {
-            flags::refuse(matches, &["port"], "is only for real boards")?;
+            flash::refuse(&[("port", port)], "is only for real boards")?;
             flash::check_installed(context, machine.program)?;
             Ok(Link::Emulator)
         }
@@ -177,7 +155,7 @@ fn link(context: &mut Context<'_>, matches: &ArgMatches, model: &Model) -> Resul
         }
         Tool::ProbeRs(_) if model.chip == "RP2040" => pico(context, port),
         Tool::ProbeRs(_) => {
-            flags::refuse(matches, &["port"], "is only for an ESP32 or a Pico")?;
+            flash::refuse(&[("port", port)], "is only for an ESP32 or a Pico")?;
             flash::check_installed(context, "probe-rs").map(|()| Link::Probe)
         }
     }
@@ -267,19 +245,18 @@ fn copy_to_drive(file: &Path, drive: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn wifi(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Wifi, String> {
-    let (name, file) = (flags::value(matches, "wifi"), flags::value(matches, "wifi-password-file"));
-    let can_ask = context.terminal.can_ask && file != Some("-");
+/// Returns the network, and asks for what is not given.
+pub fn ask_for_wifi(context: &mut Context<'_>, name: Option<String>, password: Option<String>) -> Result<Wifi, String> {
+    let can_ask = context.terminal.can_ask;
     if !can_ask && name.is_none() {
         return Err("This board needs a Wi-Fi network: pass -wifi=NAME and -wifi-password-file=FILE".to_owned());
     }
-    if !can_ask && file.is_none() {
+    if !can_ask && password.is_none() {
         return Err(
             "Pass the Wi-Fi password with -wifi-password-file=FILE. For an open network, that is empty".to_owned()
         );
     }
-    let mut wifi =
-        Wifi { name: name.unwrap_or_default().to_owned(), password: Files::new(context.input).password(file)? };
+    let mut wifi = Wifi { name: name.clone().unwrap_or_default(), password: password.clone().unwrap_or_default() };
     if name.is_none() {
         ask::valid(context, |context| {
             wifi.name = ask::line(context, "Wi-Fi network (2.4 GHz)")?;
@@ -287,7 +264,7 @@ fn wifi(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Wifi, String>
         })?;
     }
     check(&wifi.name, &wifi.password)?;
-    if file.is_none() {
+    if password.is_none() {
         ask::valid(context, |context| {
             wifi.password = ask::secret(context, "Its password (hidden; Enter: it has none)")?;
             Ok(check(&wifi.name, &wifi.password))
@@ -301,7 +278,7 @@ fn check(name: &str, password: &str) -> Result<(), String> {
         return Err("the board needs the name of a Wi-Fi network".to_owned());
     }
     let settings = serde_json::json!({ "wifi": name }).to_string();
-    settings::image(&settings, Secrets { wifi: password, ..Secrets::default() }, &[]).map(drop)
+    settings::image(&settings, Secrets { wifi: password, ..Secrets::default() }).map(drop)
 }
 
 #[cfg(test)]

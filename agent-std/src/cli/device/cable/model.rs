@@ -2,23 +2,56 @@
 
 use std::path::PathBuf;
 
-use clap::ArgMatches;
+use serde::{Deserialize, Serialize};
 
 use super::{
     firmware::{self, Network},
     flash::{self, PICO_W, Tool, only_settings::Place},
 };
-use crate::cli::{ask, context::Context, flags, nested};
+use crate::cli::{ask, context::Context, device::error::Error};
 
 /// The value of `-board` for somebody who has no board.
 pub(crate) const EMULATED: &str = "emulated";
 /// The board that it stands for. Unlike the smallest one, its firmware has every feature.
 const EMULATED_BOARD: &str = "mps2-an386";
 
+/// The hardware as the user names it, with the flags of these names. A board's record stores it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Kind {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub board: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chip: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firmware: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+}
+
+impl Kind {
+    /// Whether it says which board it is.
+    pub fn is_named(&self) -> bool {
+        self.board.is_some() || self.chip.is_some()
+    }
+
+    /// Fills in what the user has left out from the `known` hardware, unless this is another kind of board.
+    pub fn or(&self, known: Option<Kind>) -> Kind {
+        let is_same =
+            |known: &Kind| self.board.as_deref().map(known_name) == known.board.as_deref() && self.chip == known.chip;
+        match known.filter(|known| !self.is_named() || is_same(known)) {
+            None => self.clone(),
+            Some(known) if self.firmware.is_none() && self.partition.is_none() && self.address.is_none() => known,
+            Some(Kind { board, chip, .. }) => Kind { board, chip, ..self.clone() },
+        }
+    }
+}
+
 /// A kind of board with its firmware.
 pub(crate) struct Model {
-    /// The value of `-board` for `device flash`.
-    pub board: Option<String>,
+    /// With the usual name of the board, and an absolute path.
+    pub kind: Kind,
     pub tool: Tool,
     /// The name by which the tool knows the chip.
     pub chip: String,
@@ -29,37 +62,48 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    /// Takes the board from the flags, or asks for it.
+    /// Finds the tool and the firmware. It asks for the board if `kind` names none.
     ///
     /// # Errors
     /// It is unknown, or there is no firmware for it.
-    pub fn choose(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Self, String> {
-        let chip = flags::value(matches, "chip");
-        let board = match flags::value(matches, "board") {
-            None if chip.is_none() => Some(ask_for_board(context)?),
-            given => given,
-        };
-        let board = board.map(|given| if chip.is_none() { known_name(given) } else { given });
-        if let (Some(name), None) = (board, chip)
-            && flash::BOARDS.iter().all(|(known, _)| *known != name)
-        {
-            return Err(format!("There is no board {name:?}. Choose one of: {}", choices().join(", ")));
+    pub fn choose(context: &mut Context<'_>, mut kind: Kind) -> Result<Self, Error> {
+        if kind.chip.is_none() {
+            let name = known_name(kind.board.as_deref().map_or_else(|| ask_for_board(context), Ok)?);
+            if flash::BOARDS.iter().all(|(known, _)| *known != name) {
+                return Err(format!("There is no board {name:?}. Choose one of: {}", choices().join(", ")).into());
+            }
+            kind.board = Some(name.to_owned());
         }
-        let (tool, chip) = flash::tool(board, chip).map_err(|failure| nested::text(&flash::SPEC, failure))?;
-        let board_name = board.map(str::to_owned);
-        if Place::of(matches, tool, &chip)?.is_some() {
+        let (tool, chip) = flash::tool(kind.board.as_deref(), kind.chip.as_deref())?;
+        if Place::of(kind.partition.as_deref(), kind.address.as_deref(), tool, &chip)?.is_some() {
             let why = "cannot be used with -partition or -address, which write only the settings";
-            flags::refuse(matches, &["firmware"], why)?;
-            return Ok(Model { board: board_name, tool, chip, firmware: None, network: None });
+            flash::refuse(&[("firmware", kind.firmware.as_deref())], why)?;
+            return Ok(Model { kind, tool, chip, firmware: None, network: None });
         }
-        let given =
-            flags::value(matches, "firmware").map(PathBuf::from).or_else(firmware::packaged).ok_or_else(|| {
-                format!("There is no firmware on this machine. Pass -firmware=PATH, or {}", firmware::how_to_install())
-            })?;
-        let path = firmware::find(Some(&given.display().to_string()), board)?;
-        let program = firmware::read(&path).map_err(|why| format!("Error in {}: {why}", path.display()))?;
-        let firmware = Some(std::path::absolute(&path).unwrap_or(path));
-        Ok(Model { board: board_name, tool, chip, firmware, network: firmware::network(&program) })
+        let given = kind.firmware.as_ref().map(PathBuf::from).or_else(firmware::packaged).ok_or_else(|| {
+            format!("There is no firmware on this machine. Pass -firmware=PATH, or {}", firmware::how_to_install())
+        })?;
+        let path = firmware::find(Some(&given.display().to_string()), kind.board.as_deref())?;
+        let program = firmware::read(&path)
+            .map_err(|why| Error::invalid(path.display(), format!("{why}. -firmware names another file")))?;
+        let path = std::path::absolute(&path).unwrap_or(path);
+        if kind.firmware.is_some() {
+            kind.firmware = Some(path.display().to_string());
+        }
+        Ok(Model { kind, tool, chip, firmware: Some(path), network: firmware::network(&program) })
+    }
+
+    /// Refuses Wi-Fi settings that would have no effect. Only the owner of a product knows whether it has a radio.
+    pub fn check_has_wifi(&self) -> Result<(), &'static str> {
+        if !self.needs_wifi() && self.kind.chip.is_none() {
+            return Err("-wifi is only for boards with Wi-Fi, and so is -wifi-password-file");
+        }
+        if self.network == Some(Network::Ethernet) {
+            return Err(
+                "-wifi has no effect, because this firmware uses Ethernet. For a Pico W, the Pico SDK needs -DPICO_BOARD=pico_w",
+            );
+        }
+        Ok(())
     }
 
     pub fn is_emulated(&self) -> bool {
@@ -72,7 +116,7 @@ impl Model {
             return network == Network::Wifi;
         }
         let is_esp32 = matches!(self.tool, Tool::Espflash(_));
-        is_esp32 && (self.firmware.is_some() || self.board.is_some()) || self.board.as_deref() == Some(PICO_W)
+        is_esp32 && (self.firmware.is_some() || self.kind.board.is_some()) || self.kind.board.as_deref() == Some(PICO_W)
     }
 }
 
@@ -93,7 +137,8 @@ fn choices() -> Vec<&'static str> {
     names
 }
 
-fn ask_for_board(context: &mut Context<'_>) -> Result<&'static str, String> {
+/// Lets the user choose a kind of board.
+pub fn ask_for_board(context: &mut Context<'_>) -> Result<&'static str, String> {
     let names = choices();
     if !context.terminal.can_ask {
         return Err(format!("Pass the kind of board with -board: {}", names.join(", ")));

@@ -20,7 +20,7 @@ pub(crate) const SPEC: Spec = Spec {
             else. A board with such a token uses the encrypted channel without new settings, if its firmware has the \
             channel.\n\n\
             `{cmd} acl token list` shows the accessor IDs. A unique prefix is enough.\n\n\
-            $ {cmd} device admit -cluster=cluster 4be56c77",
+            $ {cmd} device admit 4be56c77",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http(command).arg(flags::text("cluster", "directory", {
@@ -41,11 +41,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err(Failure::Usage("Missing ACCESSOR_ID argument".to_owned()));
     }
     let client = Client::for_cluster(context, matches)?;
-    let acls = board_acls::read(&client).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
+    let acls = board_acls::read(&client)?;
     let found =
         (1..).zip(&args).map(|(number, id)| find(&acls.tokens, id).map_err(|why| format!("Argument {number} {why}")));
     let accessors = found.collect::<Result<Vec<_>, _>>()?;
-    let role = board_acls::role(&client)?;
+    let role = board_acls::roles_for(&client, &mut board_acls::roles(&client)?, None)?.remove(0);
     for accessor in accessors {
         let failed = |error| format!("Error updating the token {accessor}: {error}");
         let mut token = client.read(&token_path(accessor), &[]).map_err(failed)?;

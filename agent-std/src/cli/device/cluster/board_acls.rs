@@ -1,172 +1,139 @@
-//! Reads the ACL objects of boards, and writes their policies and roles.
+//! Reads and writes the tokens, policies and roles of boards.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-pub use agent_base::board_token::policy_name;
-use agent_base::{site, text::is_uuid};
-use agent_core::wire::channel::ROLE;
-pub use agent_health::board_acls::{
-    BoardAcls, description, has_role, is_rotating, is_unconfirmed, links, policy_path, token_path,
-    unconfirmed_description,
+use agent_base::{
+    board_token::{is_role_name, policy_name},
+    model::{AclLink, AclPolicy, AclToken},
+    site,
+    text::is_uuid,
 };
+use agent_core::wire::channel::ROLE;
+use agent_health::board_acls::UNCONFIRMED;
+pub use agent_health::board_acls::{
+    BoardAcls, description, has_role, links, policy_path, token_path, unconfirmed_description,
+};
+use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use super::policy::{self, Rule};
-use crate::cli::client::{Client, ClientError, text};
-
-/// A step that reverts a change.
-pub enum Undo {
-    /// Delete the object at this path.
-    Delete(String),
-    /// Write this policy or token back to its path.
-    Restore(String, Value),
-}
+use crate::cli::{
+    client::{Client, ClientError, text},
+    device::error::Error,
+};
 
 /// Reads the lists of policies and tokens.
-///
-/// # Errors
-/// The status is 401 if ACLs are disabled, and 403 if the request's token may not read them.
-pub fn read(client: &Client) -> Result<BoardAcls, ClientError> {
-    Ok(BoardAcls::new(client.list("/v1/acl/policies", &[])?, client.list("/v1/acl/tokens", &[])?))
+pub fn read(client: &Client) -> Result<BoardAcls, Error> {
+    let list = |path| {
+        client.list(path, &[]).map_err(|error| match error {
+            ClientError::Status { status: 401, .. } => Error::NoAcls,
+            ClientError::Status { status: 403, .. } => Error::Denied(error),
+            ClientError::Transport { .. } => Error::Unreachable(error),
+            _ => Error::request("reading", "ACLs")(error),
+        })
+    };
+    Ok(BoardAcls::new(list("/v1/acl/policies")?, list("/v1/acl/tokens")?))
 }
 
 /// Returns a board's tokens with their secrets, the newest first.
-///
-/// # Errors
-/// One cannot be read.
-pub fn read_tokens(acls: &BoardAcls, client: &Client, board: &str) -> Result<Vec<Value>, String> {
-    let read = |listed: &Value| match client.read(&token_path(text(listed, "AccessorID")), &[]) {
-        Ok(token) if is_uuid(text(&token, "SecretID")) => Ok(token),
-        Ok(_) => Err(format!("the token of {board} cannot be read: that needs acl = \"write\"")),
-        Err(error) => Err(format!("the token of {board} cannot be read: {error}")),
+pub fn read_tokens(acls: &BoardAcls, client: &Client, board: &str) -> Result<Vec<AclToken>, Error> {
+    let read = |listed: &Value| {
+        let token: AclToken = client
+            .get(&token_path(text(listed, "AccessorID")), &[])
+            .map_err(Error::request("reading the token of", board))?;
+        if !is_uuid(&token.secret_id) {
+            return Err(format!("The token of {board} cannot be read: that needs acl = \"write\"").into());
+        }
+        Ok(token)
     };
     acls.tokens_of(board).into_iter().map(read).collect()
 }
 
-/// Writes the policy of a board, and returns its ID. Unless the board `is_new`, it loses no rule: it still runs with its
-/// old settings, and may roll back to them.
-///
-/// # Errors
-/// A request has failed. `undo` reverts what may have been written.
-pub(crate) fn write_policy(
-    acls: &BoardAcls,
-    client: &Client,
-    board: &str,
-    rules: &[Rule],
-    is_new: bool,
-    undo: &mut Vec<Undo>,
-) -> Result<String, ClientError> {
-    let Some(id) = acls.policy(board) else {
-        let policy = json!({
-            "Name": policy_name(board), "Description": description(board), "Rules": policy::extend("", rules),
-        });
-        let id = text(&client.put_object("/v1/acl/policy", &policy)?, "ID").to_owned();
-        undo.push(Undo::Delete(policy_path(&id)));
-        return Ok(id);
-    };
-    let before = client.read(&policy_path(id), &[])?;
-    let mut after = before.clone();
-    after["Rules"] = policy::extend(if is_new { "" } else { text(&before, "Rules") }, rules).into();
-    if after != before {
-        undo.push(Undo::Restore(policy_path(id), before));
-        client.put_object(&policy_path(id), &after)?;
-    }
-    Ok(id.to_owned())
+/// Returns a board's policy with its rules.
+pub fn read_policy(acls: &BoardAcls, client: &Client, board: &str) -> Result<Option<AclPolicy>, Error> {
+    let policy = acls.policy(board).map(|id| client.get(&policy_path(id), &[]));
+    policy.transpose().map_err(Error::request("reading the policy of", board))
 }
 
-/// Whether [`write_policy`] would change the policy of a board that is not new.
-///
-/// # Errors
-/// The policy cannot be read.
-pub(crate) fn lacks_rules(acls: &BoardAcls, client: &Client, board: &str, rules: &[Rule]) -> Result<bool, ClientError> {
-    let Some(id) = acls.policy(board) else { return Ok(true) };
-    let policy = client.read(&policy_path(id), &[])?;
-    Ok(policy::extend(text(&policy, "Rules"), rules) != text(&policy, "Rules").trim())
-}
-
-/// Returns the sites that have a role.
-///
-/// # Errors
-/// The roles cannot be read.
-pub fn all_sites(client: &Client) -> Result<BTreeSet<String>, ClientError> {
-    let roles: Vec<Value> = client.list("/v1/acl/roles", &[])?;
-    Ok(roles.iter().filter_map(|role| site::of_role(text(role, "Name"))).map(str::to_ascii_lowercase).collect())
-}
-
-/// Explains an error of [`read`]. `command` is the name of this program.
-pub fn unreadable(error: &ClientError, command: &str) -> String {
-    match error {
-        ClientError::Status { status: 401, .. } => {
-            format!("ACLs are not enabled in this cluster, and boards need them: run `{command} acl enable` first")
-        }
-        ClientError::Status { status: 403, .. } => format!(
-            "Error reading ACLs: {error}. In a new cluster, run `{command} acl enable` first. Otherwise, pass a \
-             management token: -cluster=DIRECTORY takes the one in that directory"
+/// Gives the `present` policy of a board these rules, or creates one.
+pub fn write_policy(client: &Client, board: &str, present: Option<AclPolicy>, rules: &str) -> Result<AclPolicy, Error> {
+    let rules = rules.to_owned();
+    let written = match present {
+        Some(policy) if policy.rules == rules => Ok(policy),
+        Some(policy) => put(client, &policy_path(&policy.id), AclPolicy { rules, ..policy }),
+        None => put(
+            client,
+            "/v1/acl/policy",
+            AclPolicy { name: policy_name(board), description: description(board), rules, ..AclPolicy::default() },
         ),
-        ClientError::Transport { .. } => {
-            format!("Error reading ACLs: {error}. Run this command on a server, or select one with -http-addr")
-        }
-        _ => format!("Error reading ACLs: {error}"),
-    }
+    };
+    written.map_err(Error::request("writing the policy of", board))
+}
+
+/// Updates a token, or creates it if it has no accessor ID.
+pub fn write_token(client: &Client, board: &str, token: &AclToken) -> Result<AclToken, Error> {
+    let path = if token.accessor_id.is_empty() { "/v1/acl/token".to_owned() } else { token_path(&token.accessor_id) };
+    put(client, &path, token.clone()).map_err(Error::request("writing the token of", board))
+}
+
+/// Whether this is the new token of a rotation.
+pub fn is_unconfirmed(token: &AclToken) -> bool {
+    token.description.ends_with(UNCONFIRMED)
 }
 
 /// Returns the sites to which a token is bound. Only a token that was changed by hand has several.
-pub fn sites(token: &Value) -> impl Iterator<Item = String> {
-    links(token, "Roles").filter_map(|link| site::of_role(text(link, "Name"))).map(str::to_ascii_lowercase)
+pub fn sites(token: &AclToken) -> impl Iterator<Item = String> {
+    token.roles.iter().flatten().filter_map(|link| site::of_role(&link.name)).map(str::to_ascii_lowercase)
 }
 
-/// Returns the site to which the tokens of a board are bound.
-///
-/// # Errors
-/// There are several.
-pub fn site_of(board: &str, tokens: &[Value]) -> Result<Option<String>, String> {
-    let mut bound: BTreeSet<String> = tokens.iter().flat_map(sites).collect();
-    match (bound.pop_first(), bound.first()) {
-        (Some(site), Some(other)) => Err(format!(
-            "{board} is bound to the sites {site} and {other}: choose one with -site of `device provision`"
-        )),
-        (site, _) => Ok(site),
-    }
+/// Returns the IDs of all roles, by their names in lower case.
+pub fn roles(client: &Client) -> Result<BTreeMap<String, String>, Error> {
+    let roles: Vec<AclLink> = client.list("/v1/acl/roles", &[]).map_err(Error::request("reading", "the roles"))?;
+    Ok(roles.into_iter().map(|role| (role.name.to_ascii_lowercase(), role.id)).collect())
 }
 
-/// Returns the ID of the role for boards, and creates it if it is missing. The role grants no rights.
-///
-/// # Errors
-/// The role can neither be read nor created.
-pub fn role(client: &Client) -> Result<String, String> {
-    role_without_rights(client, ROLE, "Makes a token a key of the encrypted channel of boards")
-}
-
-/// The same for the role that binds a token to a site.
-///
-/// # Errors
-/// See [`role`].
-pub fn site_role(client: &Client, name: &str) -> Result<String, String> {
-    role_without_rights(client, &site::role_name(name), &format!("Binds the token of a board to the site {name}"))
-}
-
-fn role_without_rights(client: &Client, name: &str, description: &str) -> Result<String, String> {
-    let read = || client.read(&format!("/v1/acl/role/name/{name}"), &[]);
-    let role = match read() {
-        Err(ClientError::Status { status: 404, .. }) => {
-            let role = json!({ "Name": name, "Description": description });
-            // Another command may have created it in the meantime.
-            client.put_object("/v1/acl/role", &role).or_else(|error| read().map_err(|_| error))
+/// Returns the IDs of the roles for a board at this site, and creates those that are not `known`. They grant no rights.
+pub fn roles_for(
+    client: &Client,
+    known: &mut BTreeMap<String, String>,
+    site: Option<&str>,
+) -> Result<Vec<String>, Error> {
+    let mut wanted = vec![(ROLE.to_owned(), "Makes a token a key of the encrypted channel of boards".to_owned())];
+    wanted.extend(site.map(|site| (site::role_name(site), format!("Binds the token of a board to the site {site}"))));
+    for (name, description) in &wanted {
+        if !known.contains_key(name) {
+            let created = client.put_object("/v1/acl/role", &json!({ "Name": name, "Description": description }));
+            // Another computer may have created it in the meantime.
+            let role =
+                created.or_else(|error| client.read(&format!("/v1/acl/role/name/{name}"), &[]).map_err(|_| error));
+            known
+                .insert(name.clone(), text(&role.map_err(Error::request("creating the role", name))?, "ID").to_owned());
         }
-        found => found,
-    };
-    role.map(|role| text(&role, "ID").to_owned()).map_err(|error| format!("Error creating the role {name}: {error}"))
+    }
+    Ok(wanted.iter().map(|(name, _)| known[name].clone()).collect())
 }
 
 /// Returns a board's token with links to its policy and to `roles`, and to no other site. It keeps all other links.
-pub fn linked(token: &Value, policy: &str, roles: &[String]) -> Value {
+pub fn linked(token: &AclToken, policy: &str, roles: &[String]) -> AclToken {
+    let add = |links: &mut Vec<AclLink>, id: &str| {
+        if links.iter().all(|link| link.id != id) {
+            links.push(AclLink { id: id.to_owned(), name: String::new() });
+        }
+    };
     let mut linked = token.clone();
-    if links(token, "Policies").all(|link| link["ID"] != policy) {
-        linked["Policies"] = links(token, "Policies").cloned().chain([json!({ "ID": policy })]).collect();
-    }
-    let stays = |link: &&Value| site::of_role(text(link, "Name")).is_none() || roles.iter().any(|id| link["ID"] == *id);
-    let missing = roles.iter().filter(|id| links(token, "Roles").all(|link| link["ID"] != **id));
-    linked["Roles"] =
-        links(token, "Roles").filter(stays).cloned().chain(missing.map(|id| json!({ "ID": id }))).collect();
+    add(linked.policies.get_or_insert_default(), policy);
+    let links = linked.roles.get_or_insert_default();
+    links.retain(|link| site::of_role(&link.name).is_none() || roles.contains(&link.id));
+    roles.iter().for_each(|id| add(links, id));
     linked
+}
+
+/// Whether [`linked`] would change nothing.
+pub fn is_linked(token: &AclToken, policy: &str, site: Option<&str>) -> bool {
+    token.policies.iter().flatten().any(|link| link.id == policy)
+        && token.roles.iter().flatten().any(|link| is_role_name(&link.name))
+        && sites(token).eq(site)
+}
+
+fn put<T: Serialize + DeserializeOwned>(client: &Client, path: &str, object: T) -> Result<T, ClientError> {
+    Ok(serde_json::from_value(client.put_object(path, &json!(object))?)?)
 }

@@ -5,14 +5,27 @@ use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 use agent_base::feature::Feature;
 use serde::Deserialize;
 
+use super::remote;
 use crate::cli::{
     client::{Client, ClientError},
     cluster::folder::{self, CHANNEL_FILE, Machine},
+    context::Context,
+    device::image::settings::Input,
     member::Member,
 };
 
 /// A board's settings hold this many seeds, and as many gossip keys.
 const LIMIT: usize = 4;
+
+/// What boards take from their cluster. Each part is requested once, when the first board needs it.
+pub struct Defaults {
+    client: Client,
+    folder: Folder,
+    members: Vec<Member>,
+    gossip_keys: Option<String>,
+    remote_seeds: Option<Vec<String>>,
+    has_warned: bool,
+}
 
 /// The content of a folder of `cluster create`.
 pub struct Folder {
@@ -28,6 +41,81 @@ struct Keyring {
     wan: bool,
     keys: Option<BTreeMap<String, usize>>,
     primary_keys: Option<BTreeMap<String, usize>>,
+}
+
+impl Defaults {
+    /// # Errors
+    /// The directory is not that of the agent's cluster.
+    pub fn read(client: &Client, directory: &Path) -> Result<Self, String> {
+        let folder = Folder::read(directory)?;
+        let members = client.members()?;
+        folder.servers(&members)?;
+        Ok(Defaults {
+            client: client.clone(),
+            folder,
+            members,
+            gossip_keys: None,
+            remote_seeds: None,
+            has_warned: false,
+        })
+    }
+
+    /// Refuses settings with which a board could not work in the cluster.
+    pub fn check(&self, settings: &Input) -> Result<(), String> {
+        let Folder { datacenter, machines } = &self.folder;
+        if machines.iter().any(|machine| machine.name.eq_ignore_ascii_case(&settings.name)) {
+            return Err(format!("{} is the name of a machine: choose another one", settings.name));
+        }
+        if settings.serf_only || settings.require_channel == Some(false) {
+            return Err("a secure cluster requires the channel: remove serf_only and require_channel".to_owned());
+        }
+        match settings.datacenter.as_ref().filter(|other| !other.eq_ignore_ascii_case(datacenter)) {
+            Some(other) => Err(format!("the datacenter is {other:?}, but that of the cluster is {datacenter:?}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the settings for an image, and its gossip keys.
+    pub fn complete(&mut self, settings: &Input) -> Result<(Input, String), String> {
+        let mut whole = settings.clone();
+        whole.datacenter = Some(self.folder.datacenter.clone());
+        whole.require_channel = Some(true);
+        if whole.seeds.is_empty() {
+            whole.seeds = self.seeds_for(settings)?;
+        }
+        if whole.remote {
+            remote::check_servers(&self.members)?;
+            return Ok((whole, String::new()));
+        }
+        let keys = self.gossip_keys.take().map_or_else(|| gossip_keys(&self.client), Ok)?;
+        Ok((whole, self.gossip_keys.insert(keys).clone()))
+    }
+
+    /// Whether the settings have the seeds that they would get without any.
+    pub fn has_seeds_of(&mut self, settings: &Input) -> bool {
+        self.seeds_for(settings)
+            .is_ok_and(|own| own.len() == settings.seeds.len() && own.iter().all(|seed| settings.seeds.contains(seed)))
+    }
+
+    /// Prints the warning of [`check_channel`], once.
+    pub fn warn_of_servers(&mut self, context: &mut Context<'_>) -> Result<(), String> {
+        if !self.has_warned
+            && let Some(warning) = check_channel(&self.members)?
+        {
+            context.complain(&warning);
+        }
+        self.has_warned = true;
+        Ok(())
+    }
+
+    fn seeds_for(&mut self, settings: &Input) -> Result<Vec<String>, String> {
+        let servers = self.folder.servers(&self.members)?;
+        if !settings.remote {
+            return Ok(seeds(&servers));
+        }
+        let seeds = self.remote_seeds.take().map_or_else(|| remote::seeds(&self.client, &servers), Ok)?;
+        Ok(self.remote_seeds.insert(seeds).clone())
+    }
 }
 
 impl Folder {

@@ -4,17 +4,14 @@ use std::collections::HashSet;
 
 use agent_base::name_case::fold;
 use agent_devices::{KEYS, LOCKS, SERVICE};
-use agent_embedded::{
-    provision::{MoreSettings, Settings},
-    registration::Registration,
-    update::StoreKey,
-};
+use agent_embedded::update::StoreKey;
 use clap::ArgMatches;
 use serde_json::Value;
 
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Failure, Outcome, single},
+    device::image::settings::Input,
     flags,
 };
 
@@ -23,8 +20,8 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Prints the ACL rules that a board needs",
     usage: "[options] NODE",
     about: "Prints the minimal ACL rules that the board NODE needs in a cluster that denies by default: it registers \
-            its node, services and checks, and finds others by DNS. {cmd} device provision -cluster creates such a \
-            policy and the token by itself. In other clusters, pass a token with these rules to that command with \
+            its node, services and checks, and finds others by DNS. {cmd} device setup creates such a \
+            policy and the token by itself. In other clusters, pass a token with these rules to {cmd} device provision with \
             -token-file.\n\n\
             $ {cmd} device policy board-1 | {cmd} acl policy create -name board-1 -rules -\n\n\
             $ {cmd} acl token create -policy-name board-1\n\n\
@@ -60,7 +57,7 @@ pub(crate) const STOCK_SERVICE: &str = "thermo";
 pub(crate) const STOCK_KEY: &str = "thermo/message";
 
 /// What a board does besides registering its node and answering DNS queries.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Needs {
     /// The services that it registers.
     pub services: Vec<String>,
@@ -71,17 +68,37 @@ pub(crate) struct Needs {
 }
 
 impl Needs {
-    /// Reads `-service` and `-watch-key`.
+    /// Checks the values of `-service` and `-watch-key`.
     ///
     /// # Errors
-    /// A value is invalid.
-    pub fn of_flags(matches: &ArgMatches) -> Result<Self, String> {
-        let keys = key_names(&flags::values(matches, "watch-key"))?;
-        Ok(Needs { services: service_names(matches)?, keys, firmware: None })
+    /// One is invalid.
+    pub fn named(services: &[String], keys: &[String]) -> Result<Self, String> {
+        Ok(Needs { services: service_names(services)?, keys: key_names(keys)?, firmware: None })
+    }
+
+    /// Returns what valid settings need.
+    pub fn of_settings(settings: &Input) -> Self {
+        // Settings do not say which kind of board they are for.
+        let firmware = (!settings.update_keys.is_empty()).then(|| StoreKey::Firmware.to_string());
+        Needs { services: settings.service_names(), keys: Vec::new(), firmware }
+    }
+
+    /// Whether no service and no key is named.
+    pub fn is_empty(&self) -> bool {
+        self.services.is_empty() && self.keys.is_empty()
+    }
+
+    /// Returns all rules of the board `node`.
+    pub fn rules(mut self, node: &str) -> Vec<Rule> {
+        if self.services.iter().any(|service| service == STOCK_SERVICE) {
+            self.keys.push(STOCK_KEY.to_owned());
+        }
+        board_rules(node, self).into_iter().flat_map(|(_, rules)| rules).collect()
     }
 }
 
 /// A rule of a policy.
+#[derive(PartialEq)]
 pub(crate) struct Rule {
     /// The kind of object and its quoted name.
     subject: String,
@@ -151,32 +168,6 @@ pub(crate) fn board_rules(node: &str, needs: Needs) -> [(&'static str, Vec<Rule>
     ]
 }
 
-/// Returns the rules for what the `firmware` does by itself, and for everything in the settings.
-///
-/// # Errors
-/// The image is damaged.
-pub(crate) fn rules_of_image(name: &str, image: &[u8], firmware: &Needs) -> Result<Vec<Rule>, String> {
-    let settings = Settings::decode(image).map_err(|error| error.to_string())?;
-    let more = MoreSettings::decode(image).map_err(|error| error.to_string())?;
-    let mut needs = firmware.clone();
-    if needs.services.is_empty() {
-        needs.services.push(STOCK_SERVICE.to_owned());
-    }
-    if needs.services.iter().any(|service| service == STOCK_SERVICE) {
-        needs.keys.push(STOCK_KEY.to_owned());
-    }
-    let mut rest = settings.registrations;
-    while let Some((registration, behind)) = Registration::decode(rest) {
-        if let Registration::Service(service) = registration {
-            needs.services.push(service.name.to_owned());
-        }
-        rest = behind;
-    }
-    // Settings do not say which kind of board they are for.
-    needs.firmware = (!more.update_keys.is_empty()).then(|| StoreKey::Firmware.to_string());
-    Ok(board_rules(name, needs).into_iter().flat_map(|(_, rules)| rules).collect())
-}
-
 /// Returns the names of services, each once. One with capital letters needs the right in lower case, too.
 fn with_lower_case(services: &[String]) -> Vec<String> {
     let mut seen = HashSet::new();
@@ -195,19 +186,19 @@ pub(crate) fn extend(policy: &str, rules: &[Rule]) -> String {
     text.trim_start().to_owned()
 }
 
-/// Returns the values of `-service` for `device provision`.
+/// Returns the values of `-service`.
 ///
 /// # Errors
 /// One cannot be the name of a service.
-fn service_names(matches: &ArgMatches) -> Result<Vec<String>, String> {
+fn service_names(given: &[String]) -> Result<Vec<String>, String> {
     let name = |given: &String| match given.trim() {
         name if name.is_empty() || name.contains([':', ',']) => Err(format!(
             "-service={given}: give the name of one service that the firmware registers. A service with a port of your \
-             choice belongs in \"services\" of FILE"
+             choice belongs in \"services\" of the JSON settings"
         )),
         name => Ok(name.to_owned()),
     };
-    flags::values(matches, "service").iter().map(name).collect()
+    given.iter().map(name).collect()
 }
 
 /// Returns keys as `kv put` stores them: without a leading slash.

@@ -1,36 +1,34 @@
 //! `device remove`: removes a board with its token, or a sleeping or MQTT device.
 
-use std::path::{Path, PathBuf};
-
 use agent_base::text::one_line;
 use agent_devices::{BROKER, KEYS, is_name};
 use agent_health::{NodeKind, removal::Removal};
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
-use super::setup;
 use crate::cli::{
     CommandKind, Spec,
-    client::{Client, ClientError, text},
+    client::Client,
     context::{Context, Outcome, single},
     device::{
+        cable::emulated::Emulator,
         cluster::{
             board_acls,
             nodes::{Nodes, carry_out},
         },
-        revoked,
+        error::Error,
+        record::{State, access::Access, registry::Registry},
         sleeping::records,
     },
     flags,
-    own_server::server::Server,
 };
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device remove",
     synopsis: "Removes a board or a device",
     usage: "[options] NAME",
-    about: "For a board: deletes its node, and the token and policy that {cmd} device provision -cluster has created. \
-            That disconnects a remote board, and ends an emulated board of {cmd} device setup. Switch any other board off first: it still has the gossip key, so it \
+    about: "For a board: deletes its node, token and policy, and marks its record as removed, so that no restore admits it. \
+            That disconnects a remote board, and ends an emulated one. Switch any other board off first: it still has the gossip key, so it \
             stays a member while it runs, and this command warns. If it was lost, block it in the network \
             before you rotate the gossip key.\n\n\
             For a sleeping device: deletes its node and the record that {cmd} device add wrote. This revokes its \
@@ -38,22 +36,15 @@ pub(crate) const SPEC: Spec = Spec {
             For an MQTT device: deletes its node. While its retained announcement is on the broker, the device \
             returns when its status changes or a gateway reconnects. To delete an announcement, publish an empty \
             retained message to its topic.\n\n\
-            $ {cmd} device remove -cluster=cluster oven\n\
-            $ {cmd} device remove kitchen",
-    kind: CommandKind::Leaf {
-        flags: |command| {
-            flags::http_and_server(command).arg(flags::text("cluster", "directory", {
-                "Use the management token in this directory from `cluster create`."
-            }))
-        },
-        run,
-    },
+            $ {cmd} device remove oven",
+    kind: CommandKind::Leaf { flags: flags::http_and_cluster, run },
     ours: true,
 };
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
-    let client = Client::for_cluster(context, matches)?;
+    let access = Access::optional(context, matches)?;
+    let client = &access.client;
     let removed = if is_name(&name) { remove_device(&client.with_hints(), &name)? } else { None };
     if let Some(device) = removed {
         context.say(&format!("Removed device: {name}"));
@@ -70,61 +61,82 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             ));
         }
         // Servers of 0.2 let a board give its node the metadata of a device. That must not save its token.
-        if !board_acls::read(&client).is_ok_and(|acls| !acls.tokens_of(&name).is_empty()) {
+        if !board_acls::read(client).is_ok_and(|acls| !acls.tokens_of(&name).is_empty()) {
             return Ok(());
         }
     }
-    let mut nodes = Nodes::read(&client)?;
+    let mut nodes = Nodes::read(client)?;
     // The member list is that of the agent's own datacenter.
     if let Some(datacenter) = flags::value(matches, "datacenter").filter(|name| !name.is_empty()) {
         nodes.members.retain(|member| member.tag("dc").eq_ignore_ascii_case(datacenter));
     }
-    let cluster = cluster_with_files(context, matches);
-    remove_board(context, &client, &nodes, &name, cluster.as_deref())
+    remove_board(context, &access, &nodes, &name)
 }
 
-/// Returns the directory in which `device setup` keeps the files of the boards that this command can remove.
-fn cluster_with_files(context: &Context<'_>, matches: &ArgMatches) -> Option<PathBuf> {
-    if flags::is_given(matches, "datacenter") {
-        return None;
+/// Marks the record as removed, and deletes the tokens. Returns whether there was a board to remove.
+fn revoke(context: &mut Context<'_>, registry: &mut Registry, name: &str) -> Result<bool, Error> {
+    let mut board = registry.board(name)?;
+    if board.record.state == State::Absent && board.tokens.is_empty() {
+        return Ok(false);
     }
-    flags::cluster(context, matches).ok()?.or_else(|| Some(Server::in_use(context, matches).ok()??.home.cluster()))
+    let was_there = board.remove();
+    registry.save_revocations(&mut board)?;
+    if registry.access.directory.is_none() {
+        context.complain(&format!(
+            "Warning: no cluster directory has recorded this, so {name} can return if the servers lose their data. Repeat \
+             the command with -cluster"
+        ));
+    }
+    Ok(was_there)
 }
 
-fn remove_board(
-    context: &mut Context<'_>,
-    client: &Client,
-    nodes: &Nodes,
-    name: &str,
-    cluster: Option<&Path>,
-) -> Outcome {
+fn remove_board(context: &mut Context<'_>, access: &Access, nodes: &Nodes, name: &str) -> Outcome {
+    let client = &access.client;
     let registered = nodes.registered_kind(client, name)?;
     let is_board = nodes.kind(name, registered) == Some(NodeKind::Board);
     let missing = || format!("There is no device {name}");
-    let acls = match board_acls::read(client) {
-        Ok(acls) => Some(acls),
-        Err(ClientError::Status { status: 401, .. }) => None,
-        Err(ClientError::Status { status: 403, .. }) if !is_board => {
+    let mut open = |access: &Access| -> Result<_, Error> {
+        let mut registry = Registry::lock(access)?;
+        Ok((revoke(context, &mut registry, name)?, registry))
+    };
+    let mut unrecorded = None;
+    let opened = match open(access) {
+        // Nothing in the directory may save the token of a stolen board.
+        Err(error @ (Error::Busy(_) | Error::File { .. } | Error::Invalid { .. } | Error::Message(_))) => {
+            unrecorded = Some(error);
+            open(&Access { client: client.clone(), directory: None })
+        }
+        opened => opened,
+    };
+    let (had_record, registry) = match opened {
+        Ok((had_record, registry)) => (had_record, Some(registry)),
+        Err(Error::NoAcls) => (false, None),
+        Err(Error::Denied(_)) if !is_board => {
             return Err(format!("{}. Only a management token finds a board that has not registered", missing()).into());
         }
-        Err(error) => return Err(board_acls::unreadable(&error, context.product.command()).into()),
+        Err(error) => return Err(error.into()),
     };
-    let Removal { tokens, node, policy, outcome } =
-        Removal::new(nodes.found(name), is_board, registered, acls.as_ref()).ok_or_else(missing)?;
-    let is_emulated = cluster.map_or(Ok(false), |cluster| setup::switch_off(cluster, name))?;
-    if let Some(acls) = &acls {
-        for token in board_acls::read_tokens(acls, client, name).map_err(|why| format!("Error: {why}"))? {
-            revoked::record(context, client, cluster, name, text(&token, "SecretID"));
-        }
+    if let Some(error) = unrecorded {
+        context.complain(&format!("Warning: the record of {name} is unchanged. {error}"));
     }
-    carry_out(client, tokens.iter().chain(&node))?;
-    cluster.map_or(Ok(()), |cluster| setup::forget(cluster, name))?;
-    carry_out(client, &policy)?;
+    let emulator = access.directory.as_deref().map(|directory| Emulator::new(directory, name));
+    let is_emulated = emulator.as_ref().is_some_and(Emulator::exists);
+    let acls = registry.as_ref().map(|registry| &registry.acls);
+    let removal = Removal::new(nodes.found(name), is_board, registered, acls);
+    if removal.is_none() && !had_record && !is_emulated {
+        return Err(missing().into());
+    }
+    emulator.as_ref().map(Emulator::delete_files).transpose()?;
+    let Some(Removal { node, policy, outcome, .. }) = removal else {
+        context.say(&format!("Removed board: {name}"));
+        return Ok(());
+    };
+    carry_out(client, node.iter().chain(&policy))?;
     context
         .say(&format!("Removed board: {name}{}", if outcome.token_deleted { ", and deleted its token" } else { "" }));
-    if outcome.token_not_found {
+    if outcome.token_not_found && !had_record {
         context.complain(&format!(
-            "Warning: no token of {name} was found. If it has one that `device provision -cluster` did not create, delete \
+            "Warning: no token of {name} was found. If it has one that was made by hand, delete \
              that yourself"
         ));
     }

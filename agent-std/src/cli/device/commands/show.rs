@@ -1,33 +1,44 @@
-//! `device show`: prints the settings in an image without its secrets.
+//! `device show`: prints the record of a board, or the content of an image, without secrets.
 
-use std::{collections::BTreeMap, io::Read, net::Ipv4Addr};
+use std::{io::Read, net::Ipv4Addr, path::Path};
 
 use agent_embedded::{
     credentials::{self, Credentials},
-    provision::{MoreSettings, Network, NodeMeta, Settings},
-    registration::{Check, Kind as CheckKind, Registration},
+    provision::{MoreSettings, Settings},
     serial,
 };
-use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
+use super::options;
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Outcome, single},
+    device::{
+        error::Error,
+        image::decode,
+        record::{
+            Record, State,
+            access::{self, Access},
+            registry::{Board, Registry, Standing},
+            store::Store,
+        },
+    },
     flags,
     table::{columns, row},
 };
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device show",
-    synopsis: "Shows the settings or credentials in an image",
-    usage: "[options] IMAGE",
-    about: "Reads an image that `{cmd} device provision` or `{cmd} device credentials` made, or a page that was read \
-            out of a board's flash, and shows its contents. Secrets are counted, never shown. \"-\" is standard \
+    synopsis: "Shows the settings of a board",
+    usage: "[options] NAME | IMAGE",
+    about: "Shows the record of the board NAME: its settings, its site and rules, and the state of its token. `{cmd} device \
+            list` shows its health. Secrets are never shown.\n\n\
+            IMAGE is a file with settings or credentials, or a page that was read out of a board's flash. \"-\" is standard \
             input.\n\n\
+            $ {cmd} device show oven\n\
             $ {cmd} device show board.img",
-    kind: CommandKind::Leaf { flags: |command| command.arg(flags::format()), run },
+    kind: CommandKind::Leaf { flags: |command| options::cluster(command).arg(flags::format()), run },
     ours: true,
 };
 
@@ -35,15 +46,86 @@ pub(crate) const SPEC: Spec = Spec {
 const MAX_PAGE: u64 = 1 << 20;
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
-    let path = single(&flags::values(matches, "args"), "Missing IMAGE argument")?;
+    let argument = single(&flags::values(matches, "args"), "Missing NAME or IMAGE argument")?;
+    let wants_json = flags::wants_json(matches)?;
+    let store = access::directory(context, matches).and_then(|directory| Store::open(&directory));
+    let has_record = store.as_ref().is_ok_and(|store| store.path(&argument).exists());
+    let is_image =
+        argument == "-" || Path::new(&argument).is_file() || !has_record && argument.contains(['.', '/', '\\']);
+    let shown = if is_image {
+        of_image(context, &argument)?
+    } else {
+        let store = store?;
+        let board = Access::required(context, matches).and_then(|access| Registry::read(&access)?.board(&argument));
+        match board {
+            Ok(board) if board.record.state == State::Absent => return Err(Error::NoRecord(argument).into()),
+            Ok(board) => of_record(&board.record, state_of(&board)),
+            Err(error) if has_record => {
+                let record = store.read(&argument)?;
+                context.complain(&format!("Warning: this record was not compared with the cluster. {error}"));
+                of_record(&record, "unknown")
+            }
+            Err(error) => return Err(error.into()),
+        }
+    };
+    if wants_json {
+        return flags::print_json(context, &shown);
+    }
+    let fields = shown.as_object().into_iter().flatten().filter(|(name, _)| *name != "rules");
+    let mut rows: Vec<Vec<String>> = fields.map(|(name, value)| row([name, &plain(value)])).collect();
+    if !is_image {
+        rows.retain(|cells| !cells[1].is_empty());
+        rows.sort_by_key(|cells| !["name", "site", "state"].contains(&cells[0].as_str()));
+    }
+    context.say(&columns(&rows));
+    if let Some(rules) = shown["rules"].as_str() {
+        context.say(&format!("\nRules:\n{}", rules.replace("{\n  ", "{ ").replace("\n}", " }")));
+    }
+    Ok(())
+}
+
+fn of_record(record: &Record, state: &str) -> Value {
+    let mut shown = json!({ "settings": "unknown: they are not in this cluster directory" });
+    if let Some(settings) = record.current_settings() {
+        shown = json!(settings);
+        shown["has_wifi_password"] = json!(!record.wifi_password.is_empty());
+    }
+    shown["name"] = json!(record.name);
+    shown["state"] = json!(state);
+    shown["site"] = json!(record.site);
+    shown["rules"] = json!(record.rules);
+    shown["hardware"] = json!(record.hardware);
+    shown
+}
+
+fn state_of(board: &Board) -> &'static str {
+    let record = &board.record;
+    match (record.state, board.standing) {
+        (_, Standing::Conflict) => "conflict: another copy of the cluster directory has changed it too",
+        _ if board.tokens.iter().any(|token| record.is_revoked(&token.secret_id)) => {
+            "a deleted token is valid again: run `device restore`"
+        }
+        (State::Removed, _) => "removed",
+        _ if !record.is_admitted() => "its token was deleted: run `device replace` or `device remove`",
+        (State::Adding, _) => "being added: if no command runs, repeat it",
+        (_, Standing::Lost) => "the cluster has lost its token: run `device restore`",
+        _ if record.has_spare() => "being replaced: if no command runs, repeat `device replace`",
+        _ if record.is_rotating() => "it has not confirmed its new token: repeat `device rotate`",
+        (State::Changing, _) => "it may not have these settings: repeat `device set`",
+        _ if !board.has_its_rights() => "the cluster differs from this record: run `device restore`",
+        _ => "its token is valid",
+    }
+}
+
+fn of_image(context: &mut Context<'_>, path: &str) -> Result<Value, Error> {
     let mut page = Vec::new();
-    let read = match path.as_str() {
+    let read = match path {
         "-" => context.input.take(MAX_PAGE).read_to_end(&mut page),
         path => std::fs::File::open(path).and_then(|file| file.take(MAX_PAGE).read_to_end(&mut page)),
     };
     read.map_err(|error| format!("Error reading {path}: {error}"))?;
     let wrong = |error: &dyn std::fmt::Display| format!("Error in {path}: {error}");
-    let shown = match Credentials::decode(&page) {
+    Ok(match Credentials::decode(&page) {
         Ok(credentials) => shown_credentials(&credentials),
         Err(credentials::Error::Absent) => {
             let settings = Settings::decode(&page).map_err(|error| wrong(&error))?;
@@ -52,84 +134,16 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             shown(&settings, &more).map_err(|error| wrong(&error))?
         }
         Err(error) => return Err(wrong(&error).into()),
-    };
-    if flags::wants_json(matches)? {
-        context.say(&serde_json::to_string_pretty(&shown).map_err(|error| error.to_string())?);
-        return Ok(());
-    }
-    let rows: Vec<Vec<String>> =
-        shown.as_object().into_iter().flatten().map(|(name, value)| row([name, &plain(value)])).collect();
-    context.say(&columns(&rows));
-    Ok(())
+    })
 }
 
-/// Returns the fields as `device provision` accepts them. Instead of secrets, there is only their number, or whether
-/// there are any.
-///
-/// # Errors
-/// The image has registrations of a type that this program does not know.
+/// Returns the settings in an image. Instead of secrets, there is only their number, or whether there are any.
 fn shown(settings: &Settings<'_>, more: &MoreSettings<'_>) -> Result<Value, &'static str> {
-    let network = match settings.network {
-        Network::Dhcp => json!("dhcp"),
-        Network::Static { address, prefix, gateway, dns } => json!({
-            "address": format!("{}/{prefix}", Ipv4Addr::from(address)),
-            "gateway": gateway.map(Ipv4Addr::from),
-            "dns": dns.map(Ipv4Addr::from),
-        }),
-    };
-    let (meta, mut rest) = NodeMeta::split(settings.registrations);
-    let (mut services, mut checks) = (Vec::new(), Vec::new());
-    while !rest.is_empty() {
-        let (registration, behind) = Registration::decode(rest)
-            .ok_or("services or checks of a kind that this program does not know: update it")?;
-        match registration {
-            Registration::Check(check) => checks.push(shown_check(&check)),
-            Registration::Service(service) => services.push(json!({
-                "id": service.id,
-                "name": service.name,
-                "address": service.address,
-                "port": service.port,
-                "tags": service.tags.as_slice(),
-                "checks": service.checks.iter().map(shown_check).collect::<Vec<_>>(),
-            })),
-        }
-        rest = behind;
-    }
-    Ok(json!({
-        "name": settings.node_name,
-        "node_id": settings.node_id,
-        "datacenter": settings.datacenter,
-        "network": network,
-        "advertise": settings.advertise.map(|(ip, port)| format!("{}:{port}", Ipv4Addr::from(ip))),
-        "seeds": settings.seeds.as_slice(),
-        "keys": settings.keys.len(),
-        "has_token": !settings.token.is_empty(),
-        "require_channel": more.require_channel,
-        "remote": settings.is_remote(),
-        "heartbeat": settings.ports.heartbeat_secs().map(|seconds| format!("{seconds}s")),
-        "serf_only": settings.serf_only,
-        "low_bandwidth": settings.low_bandwidth,
-        "wifi": settings.wifi.name,
-        "has_wifi_password": !settings.wifi.password.is_empty(),
-        "country": more.country.map(|letters| String::from_utf8_lossy(&letters).into_owned()),
-        "update_keys": more.update_keys.iter().map(|key| STANDARD.encode(key)).collect::<Vec<_>>(),
-        "ports": (!settings.is_remote()).then(|| json!({ "gossip": settings.ports.gossip, "dns": settings.ports.dns })),
-        "node_meta": meta.collect::<BTreeMap<_, _>>(),
-        "services": services,
-        "checks": checks,
-    }))
-}
-
-fn shown_check(check: &Check<'_>) -> Value {
-    let every = format!("{}s", check.seconds);
-    let mut shown = match check.kind {
-        CheckKind::Ttl => json!({ "ttl": every }),
-        CheckKind::Tcp(target) => json!({ "tcp": target, "interval": every }),
-        CheckKind::Http(url) => json!({ "http": url, "interval": every }),
-        CheckKind::Probe(number) => json!({ "args": [number.to_string()], "interval": every }),
-    };
-    (shown["id"], shown["name"]) = (json!(check.id), json!(check.name));
-    shown
+    let mut shown = decode::fields(settings, more)?;
+    shown["keys"] = json!(settings.keys.len());
+    shown["has_token"] = json!(!settings.token.is_empty());
+    shown["has_wifi_password"] = json!(!settings.wifi.password.is_empty());
+    Ok(shown)
 }
 
 fn shown_credentials(credentials: &Credentials<'_>) -> Value {

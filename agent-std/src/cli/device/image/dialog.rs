@@ -27,12 +27,12 @@ pub struct Answers {
 /// The input has ended, or a secret in `given` is not valid.
 pub fn settings(context: &mut Context<'_>, given: Secrets<'_>) -> Result<Answers, String> {
     // No answer can correct a secret from a file. So refuse it before the first question.
-    settings::image(r#"{"wifi": "any"}"#, given, &[])?;
+    settings::image(r#"{"wifi": "any"}"#, given)?;
     let mut answers = Answers { keys: given.keys.to_owned(), ..Answers::default() };
     let mut fields = json!({});
     valid(context, |context| {
         fields["name"] = json!(line(context, "Name of the board (Enter: derived from its hardware ID)")?);
-        Ok(settings::image(&fields.to_string(), Secrets::default(), &[]).map(drop))
+        Ok(settings::image(&fields.to_string(), Secrets::default()).map(drop))
     })?;
     valid(context, |context| {
         let seeds = line(context, "Members to join, such as 192.168.1.10")?;
@@ -41,12 +41,12 @@ pub fn settings(context: &mut Context<'_>, given: Secrets<'_>) -> Result<Answers
         if seeds.is_empty() {
             return Ok(Err("a board cannot find a cluster by itself: give the address of a server".to_owned()));
         }
-        Ok(settings::image(&fields.to_string(), Secrets::default(), &[]).map(drop))
+        Ok(settings::image(&fields.to_string(), Secrets::default()).map(drop))
     })?;
     if answers.keys.is_empty() {
         valid(context, |context| {
             answers.keys = secret(context, "Gossip key (hidden; Enter: the cluster does not encrypt)")?;
-            Ok(settings::image("{}", Secrets { keys: &answers.keys, ..Secrets::default() }, &[]).map(drop))
+            Ok(settings::image("{}", Secrets { keys: &answers.keys, ..Secrets::default() }).map(drop))
         })?;
     }
     valid(context, |context| {
@@ -56,7 +56,7 @@ pub fn settings(context: &mut Context<'_>, given: Secrets<'_>) -> Result<Answers
         if fields["wifi"] != "" && given.wifi.is_empty() {
             answers.wifi = secret(context, "Its password (hidden; Enter: it has none)")?;
         }
-        Ok(settings::image(&fields.to_string(), Secrets { wifi: &answers.wifi, ..Secrets::default() }, &[]).map(drop))
+        Ok(settings::image(&fields.to_string(), Secrets { wifi: &answers.wifi, ..Secrets::default() }).map(drop))
     })?;
     answers.settings = fields.to_string();
     Ok(answers)

@@ -12,14 +12,14 @@ use agent_embedded::{
     serial,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{node_meta, registrations::registrations, rules};
 use crate::cli::device::cluster::remote;
 
-/// The settings that a user writes. Flags and the cluster may change the public fields.
-#[derive(Deserialize)]
+/// The settings that a user writes. Flags and the cluster may change the public fields. A board's record stores them.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Input {
     pub name: String,
@@ -76,7 +76,7 @@ struct Static {
     dns: Option<Ipv4Addr>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct InputPorts {
     gossip: u16,
@@ -101,25 +101,43 @@ pub struct Secrets<'a> {
     pub wifi: &'a str,
 }
 
-/// Returns the image with the settings in the JSON `text`. `update_keys` replace those of the settings, if there are any.
+/// Returns the image with the settings in the JSON `text`.
 ///
 /// # Errors
 /// Which field is invalid, and why.
-pub fn image(text: &str, secrets: Secrets<'_>, update_keys: &[String]) -> Result<Vec<u8>, String> {
-    Input::parse(text, update_keys)?.image(secrets)
+pub fn image(text: &str, secrets: Secrets<'_>) -> Result<Vec<u8>, String> {
+    Input::parse(text)?.image(secrets)
 }
 
 impl Input {
-    /// Reads JSON. `update_keys` replace those of the settings, if there are any.
+    /// Reads JSON.
     ///
     /// # Errors
     /// A field is unknown, or has another type.
-    pub fn parse(text: &str, update_keys: &[String]) -> Result<Self, String> {
-        let mut input: Input = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        if !update_keys.is_empty() {
-            input.update_keys = update_keys.to_vec();
+    pub fn parse(text: &str) -> Result<Self, String> {
+        serde_json::from_str(text).map_err(|error| error.to_string())
+    }
+
+    /// Makes the board remote, or makes it gossip. A conversion drops what only fits the other mode: seeds have other ports.
+    pub fn convert(&mut self, is_remote: bool) {
+        if self.remote != is_remote {
+            self.remote = is_remote;
+            self.heartbeat = None;
+            self.ports = None;
+            self.seeds.clear();
         }
-        Ok(input)
+    }
+
+    /// Returns the names of its services, or none if they are invalid.
+    pub fn service_names(&self) -> Vec<String> {
+        let mut room = [0; MAX_IMAGE];
+        let mut rest = registrations(self.services.clone(), json!([]), &mut room).unwrap_or_default();
+        let mut names = Vec::new();
+        while let Some((Registration::Service(service), behind)) = Registration::decode(rest) {
+            names.push(service.name.to_owned());
+            rest = behind;
+        }
+        names
     }
 
     /// Returns the image. Fields are normalised as an agent does it, and the image is checked as on the board.
@@ -322,15 +340,16 @@ fn network(input: Value) -> Result<Network, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::device::record::edit::Edit;
 
     const KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
 
     #[test]
     fn a_remote_board_advertises_without_a_port() {
         let text = r#"{"remote": true, "advertise": "192.0.2.1", "seeds": ["10.0.0.2:8300"]}"#;
-        let image = image(text, Secrets { keys: "", token: "secret", wifi: "" }, &[]).unwrap();
+        let image = image(text, Secrets { keys: "", token: "secret", wifi: "" }).unwrap();
         assert_eq!(Settings::decode(&image).unwrap().advertise.unwrap().0, [192, 0, 2, 1]);
-        assert_eq!(Input::parse(text, &[]).unwrap().advertised_socket(), None);
+        assert_eq!(Input::parse(text).unwrap().advertised_socket(), None);
     }
 
     #[test]
@@ -339,7 +358,7 @@ mod tests {
                        "advertise": "192.0.2.1:8301", "seeds": ["10.0.0.2", "consul.example:8301"],
                        "low_bandwidth": true, "wifi": "barn"}"#;
         let secrets = Secrets { keys: &format!("{KEY}\n\n"), token: "secret\n", wifi: " twelve hens\n" };
-        let image = image(text, secrets, &[]).unwrap();
+        let image = image(text, secrets).unwrap();
         let settings = Settings::decode(&image).ok().unwrap();
         assert_eq!((settings.node_name, settings.datacenter, settings.token), ("north", "dc2", "secret"));
         let network = Network::Static { address: [10, 0, 0, 7], prefix: 24, gateway: Some([10, 0, 0, 1]), dns: None };
@@ -347,14 +366,14 @@ mod tests {
         assert_eq!((settings.seeds.len(), settings.keys[0].len()), (2, 32));
         assert!(settings.low_bandwidth && !settings.serf_only);
         assert_eq!((settings.wifi.name, settings.wifi.password), ("barn", " twelve hens"));
-        assert!(self::image("{}", Secrets::default(), &[]).is_ok());
+        assert!(self::image("{}", Secrets::default()).is_ok());
     }
 
     #[test]
     fn fields_are_normalised_as_by_an_agent() {
         let text =
             r#"{"datacenter": "DC2", "node_id": "8C9F7B3E-0000-4000-8000-00000000000A", "require_channel": true}"#;
-        let image = image(text, Secrets { keys: &format!("{KEY}\r\n{KEY}"), token: "secret", wifi: "" }, &[]).unwrap();
+        let image = image(text, Secrets { keys: &format!("{KEY}\r\n{KEY}"), token: "secret", wifi: "" }).unwrap();
         let settings = Settings::decode(&image).ok().unwrap();
         assert_eq!((settings.datacenter, settings.node_id), ("dc2", "8c9f7b3e-0000-4000-8000-00000000000a"));
         assert!(settings.keys.len() == 1 && MoreSettings::decode(&image).unwrap().require_channel);
@@ -364,7 +383,8 @@ mod tests {
     fn newer_settings_are_written_only_if_they_are_used() {
         let other = STANDARD.encode([7; 32]);
         let image = |text: &str, update_keys: &[&String]| {
-            image(text, Secrets::default(), &update_keys.iter().map(ToString::to_string).collect::<Vec<_>>())
+            let edit = Edit { update_keys: update_keys.iter().map(ToString::to_string).collect(), ..Edit::default() };
+            edit.apply(&Input::parse(text)?).ok().unwrap().image(Secrets::default())
         };
         assert_eq!(image("{}", &[]).unwrap()[8], 5, "older firmware reads this format");
         let text = json!({ "country": "de", "update_keys": [KEY] }).to_string();
@@ -383,7 +403,7 @@ mod tests {
         let heartbeat = |more: Value, keys| {
             let mut text = json!({ "remote": true, "seeds": ["boards.example:8304"] });
             text.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-            let image = image(&text.to_string(), Secrets { keys, token: "secret", wifi: "" }, &[]);
+            let image = image(&text.to_string(), Secrets { keys, token: "secret", wifi: "" });
             image.map(|image| Settings::decode(&image).ok().unwrap().ports.heartbeat_secs())
         };
         assert_eq!(heartbeat(json!({}), ""), Ok(Some(30)));
@@ -408,7 +428,7 @@ mod tests {
     #[test]
     fn loopback_addresses_cause_a_warning() {
         let warning = |text: &str| {
-            let image = image(text, Secrets::default(), &[]).unwrap();
+            let image = image(text, Secrets::default()).unwrap();
             unreachable(&Settings::decode(&image).ok().unwrap())
         };
         assert_eq!(warning(r#"{"seeds": ["192.168.1.10", "consul.example"]}"#), None);
@@ -425,8 +445,7 @@ mod tests {
     fn names_without_a_name_server_cause_a_warning() {
         let warning = |seed: &str, dns: Option<&str>| {
             let network = json!({ "address": "10.0.0.7/24", "dns": dns });
-            let image =
-                image(&json!({ "seeds": [seed], "network": network }).to_string(), Secrets::default(), &[]).unwrap();
+            let image = image(&json!({ "seeds": [seed], "network": network }).to_string(), Secrets::default()).unwrap();
             unreachable(&Settings::decode(&image).ok().unwrap())
         };
         assert!(warning("consul.example:8301", None).unwrap().contains("cannot look up consul.example"));
@@ -437,7 +456,7 @@ mod tests {
     #[test]
     fn names_that_dns_cannot_find_cause_a_warning() {
         for (name, is_found) in [("door-1 ", true), ("", true), ("Door 1", false), ("door_1", false), ("Tür", false)] {
-            let image = image(&json!({ "name": name }).to_string(), Secrets::default(), &[]).unwrap();
+            let image = image(&json!({ "name": name }).to_string(), Secrets::default()).unwrap();
             let settings = Settings::decode(&image).ok().unwrap();
             assert_eq!((unreachable(&settings).is_none(), settings.node_name), (is_found, name.trim()));
         }
@@ -476,7 +495,7 @@ mod tests {
             ("{}", "?", "not base64"),
             ("{}", "YQ==", "16, 24 or 32 bytes"),
         ] {
-            let error = image(text, Secrets { keys, ..Secrets::default() }, &[]).unwrap_err();
+            let error = image(text, Secrets { keys, ..Secrets::default() }).unwrap_err();
             assert!(error.contains(wanted), "{text}: {error}");
         }
         let no_key = "x".repeat(64);
@@ -486,7 +505,7 @@ mod tests {
             ("barn", &no_key, "64 hexadecimal digits"),
         ] {
             let error =
-                image(&json!({ "wifi": name }).to_string(), Secrets { wifi, ..Secrets::default() }, &[]).unwrap_err();
+                image(&json!({ "wifi": name }).to_string(), Secrets { wifi, ..Secrets::default() }).unwrap_err();
             assert!(error.contains(wanted), "{name}: {error}");
         }
     }

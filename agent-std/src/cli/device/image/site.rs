@@ -1,6 +1,6 @@
 //! The site of a board: what the user asks for, and the copy in the board's image.
 //!
-//! Only the role of the token counts. The copy is there for a restore, after which the image is all that is left.
+//! Only the role of the token counts. The copy keeps a board at its site if the image is all that is left.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,8 @@ use agent_base::{
     site::{self, META},
 };
 use agent_embedded::provision::{NodeMeta, Settings};
-use clap::{Arg, ArgMatches};
 
-use super::table;
-use crate::cli::{context::Failure, flags, member::Member};
+use crate::cli::member::Member;
 
 /// Precedes the site in an image, to tell it from a label with the same key. The leader replaces the value. This is a stored
 /// format.
@@ -39,24 +37,13 @@ pub enum Recorded {
     NoSite,
 }
 
-/// Returns the flags `-site` and `-no-site`, with their help.
-pub fn args(site: &'static str, no_site: &'static str) -> [Arg; 2] {
-    [flags::text("site", "name", site), flags::switch("no-site", no_site)]
-}
-
 impl Wanted {
-    /// Reads the flags.
-    ///
-    /// # Errors
-    /// They contradict each other, or the name is invalid. An empty one is usually a variable that is not set.
-    pub fn of_flags(matches: &ArgMatches) -> Result<Self, Failure> {
-        match (flags::value(matches, "site"), flags::is_on(matches, "no-site")) {
-            (Some(_), true) => Err(Failure::Usage("-site and -no-site contradict each other.".to_owned())),
-            (Some(given), false) => {
-                site::parse(given).map(Wanted::Site).map_err(|why| Failure::Usage(format!("-site={given}: {why}.")))
-            }
-            (None, true) => Ok(Wanted::NoSite),
-            (None, false) => Ok(Wanted::Unchanged),
+    /// Returns the site that a board with the `present` one is to have.
+    pub fn or(&self, present: Option<String>) -> Option<String> {
+        match self {
+            Wanted::Unchanged => present,
+            Wanted::Site(site) => Some(site.clone()),
+            Wanted::NoSite => None,
         }
     }
 
@@ -74,16 +61,6 @@ impl Wanted {
         }
         Ok(own)
     }
-}
-
-/// Returns why the column `site` of a table is only a note, as in tables that are older than sites. `None`: it counts.
-pub fn unused_column(boards: &[table::Board], has_cluster: bool) -> Option<String> {
-    let mut cells = boards.iter().filter_map(|board| board.site.as_deref()).peekable();
-    cells.peek()?;
-    if !has_cluster {
-        return Some("only -cluster binds a token to a site".to_owned());
-    }
-    cells.all(|cell| site::parse(cell).is_err()).then(|| site::InvalidSite.to_string())
 }
 
 impl Recorded {

@@ -240,7 +240,9 @@ fn different(boards: &[Board]) -> Result<(), String> {
             ("address", text(&settings["network"]["address"])),
         ] {
             let Some(value) = value.filter(|value| !value.is_empty()) else { continue };
-            if let Some(first) = seen.insert((what, value.clone()), board.line) {
+            // Each site has its own private addresses.
+            let scope = if what == "address" { board.site.as_deref().map(str::to_lowercase) } else { None };
+            if let Some(first) = seen.insert((what, scope, value.clone()), board.line) {
                 return Err(format!("lines {first} and {} have the same {what}, {value}", board.line));
             }
         }

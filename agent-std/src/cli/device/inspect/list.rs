@@ -33,7 +33,7 @@ use crate::cli::{
     local_time,
     member::Member,
     members::trouble_lines,
-    table::{columns, row},
+    table::{columns, narrow, row},
 };
 
 pub(crate) const SPEC: Spec = Spec {
@@ -53,6 +53,10 @@ pub(crate) const SPEC: Spec = Spec {
         flags: |command| {
             flags::http_and_server(command).args([
                 flags::format(),
+                flags::switch(
+                    "wide",
+                    "Show all columns. On a terminal, the default is those that fit into 100 characters.",
+                ),
                 flags::text("sort", "order", "name (the default), or signal: the weakest Wi-Fi signal first."),
                 flags::text("site", "name", "List only the boards and devices of this site."),
                 flags::switch("unusable", "List only the announcements on MQTT brokers that cannot be used."),
@@ -79,6 +83,28 @@ const MISSING: &str = "missing";
 const NEVER_JOINED: &str = "never-joined";
 /// The same for one that has joined, and has not registered yet.
 const JOINING: &str = "joining";
+
+/// The width of the tables on a terminal.
+const WIDTH: usize = 100;
+/// The columns that give way there, in this order.
+const EXPENDABLE: [&str; 16] = [
+    "Keys",
+    "Received/h",
+    "Sent/h",
+    "Lictor",
+    "No answer since",
+    "Firmware",
+    "Reset",
+    "Connection",
+    "RSSI",
+    "Uptime",
+    "Board",
+    "Gateway",
+    "Address",
+    "Release",
+    "Update",
+    "Site",
+];
 
 /// A row of the table.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -184,7 +210,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     } else if devices.is_empty() {
         context.complain("No boards or devices have registered.");
     } else {
-        context.say(&tables(&devices));
+        let is_narrow = context.terminal.is_screen && !flags::is_on(matches, "wide");
+        let expendable = EXPENDABLE.into_iter().filter(|header| !by_signal || *header != "RSSI");
+        let expendable = if is_narrow { expendable.collect() } else { Vec::new() };
+        context.say(&tables(&devices, &expendable));
     }
     if site.is_none() {
         unusable::append(context, &client, &snapshot, wants_json);
@@ -297,13 +326,15 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
 }
 
 /// Returns a table of the boards, and one of the devices that sleep. The causes of problems follow each.
-fn tables(devices: &[Device]) -> String {
+fn tables(devices: &[Device], expendable: &[&str]) -> String {
     let (asleep, boards): (Vec<&Device>, Vec<&Device>) = devices.iter().partition(|device| device.gateway.is_some());
     let mut parts = Vec::new();
     for (devices, table) in [(boards, table as fn(&[&Device]) -> Rows), (asleep, table_of_sleeping)] {
         let causes = devices.iter().flat_map(|one| one.causes.iter().map(|cause| (one.node.as_str(), cause.as_str())));
         let causes = trouble_lines(causes);
-        parts.extend((!devices.is_empty()).then(|| columns(&with_sites(table(&devices), &devices))));
+        let mut rows = with_sites(table(&devices), &devices);
+        narrow(&mut rows, WIDTH, expendable);
+        parts.extend((!devices.is_empty()).then(|| columns(&rows)));
         parts.extend((!causes.is_empty()).then(|| causes.join("\n")));
     }
     parts.join("\n\n")
@@ -413,6 +444,22 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    fn tables(devices: &[Device]) -> String {
+        super::tables(devices, &[])
+    }
+
+    #[test]
+    fn the_table_fits_on_a_terminal() {
+        for name in ["pump".to_owned(), "x".repeat(63)] {
+            let meta = json!({"board": "w5500-evb-pico", "release": "16", "update": "17 loading", "site": "acme"});
+            let devices =
+                listed(json!([{"Node": name, "Address": "192.168.178.123", "Meta": meta}]), json!([]), Vec::new());
+            let shown = super::tables(&devices, &EXPENDABLE);
+            assert!(shown.lines().all(|line| line.len() <= WIDTH), "{shown}");
+            assert!([&name, "passing", "17 downloading", "acme"].iter().all(|cell| shown.contains(cell)), "{shown}");
+        }
+    }
 
     fn listed(nodes: Value, checks: Value, findings: Vec<Finding>) -> Vec<Device> {
         let mut nodes: Vec<NodeInfo> = serde_json::from_value(nodes).unwrap();

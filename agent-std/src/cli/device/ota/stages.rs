@@ -37,12 +37,12 @@ pub fn add(command: Command, watch: &'static str) -> Command {
 /// # Errors
 /// Names the flag that is wrong.
 pub fn plan(matches: &ArgMatches, goal: Goal, watch: &str) -> Result<Plan, String> {
-    let count = |name: &str, default: usize| match flags::value(matches, name) {
+    let count = |name: &str, default: usize| match flags::optional(matches, name) {
         Some(text) => text.parse().map_err(|_| format!("-{name} {text}: a number is needed")),
         None => Ok(default),
     };
     let duration = |name: &str, default: &str, example: &str| {
-        let text = flags::value(matches, name).unwrap_or(default);
+        let text = flags::optional(matches, name).unwrap_or(default);
         let parsed = parse_duration(text).ok().filter(|_| !text.starts_with('-'));
         parsed
             .map(|time| time.duration())
@@ -55,7 +55,7 @@ pub fn plan(matches: &ArgMatches, goal: Goal, watch: &str) -> Result<Plan, Strin
             "-watch: a board waits for 10 minutes, so 8m is the maximum. For longer stages, use -pause".to_owned()
         );
     }
-    let most = most(flags::value(matches, "most").unwrap_or("10%"), canary)?;
+    let most = most(flags::optional(matches, "most").unwrap_or("10%"), canary)?;
     let (limits, ignored) = (Limits { canary, most, watch, pause, tolerate }, flags::values(matches, "ignore"));
     if ignored.iter().any(String::is_empty) {
         return Err("-ignore needs the ID of a service or check".to_owned());

@@ -7,26 +7,23 @@ use std::{fs, process::Command};
 
 use agent_base::text::hex;
 use agent_embedded::provision::{self, Settings};
-use clap::ArgMatches;
 use ring::rand::SystemRandom;
 
 use super::{
-    STAY_IN_BOOT_LOADER, Tool, announce,
+    Request, STAY_IN_BOOT_LOADER, Tool, announce,
     partitions::{self, SECTOR, Table},
-    run_tool, tool, write_uf2,
+    refuse, run_tool, tool, write_uf2,
 };
 use crate::cli::{
-    context::{Context, Failure},
+    context::Context,
     device::{
         cable::{firmware, uf2},
+        error::Error,
         image::settings,
     },
     files::{self, Files},
-    flags,
 };
 
-/// The flags that select this mode.
-pub(crate) const FLAGS: [&str; 2] = ["partition", "address"];
 /// Bytes for the settings on a chip whose sectors we do not know. probe-rs restores the rest of the sector.
 const PAGE: u32 = provision::MAX_IMAGE as u32;
 
@@ -42,10 +39,12 @@ impl<'a> Place<'a> {
     ///
     /// # Errors
     /// The chip has no such place.
-    pub fn of(matches: &'a ArgMatches, tool: Tool, chip: &str) -> Result<Option<Self>, String> {
-        flags::excludes(matches, "partition", &["address"])?;
-        let Some((flag, text)) = FLAGS.into_iter().find_map(|flag| Some((flag, flags::value(matches, flag)?))) else {
-            return Ok(None);
+    pub fn of(partition: Option<&'a str>, at: Option<&'a str>, tool: Tool, chip: &str) -> Result<Option<Self>, String> {
+        let (flag, text) = match (partition, at) {
+            (Some(_), Some(_)) => return Err("-address cannot be used with -partition".to_owned()),
+            (Some(name), None) => ("partition", name),
+            (None, Some(number)) => ("address", number),
+            (None, None) => return Ok(None),
         };
         let place = match tool {
             // An empty variable in a script must not lead to new firmware.
@@ -91,20 +90,20 @@ fn address(text: &str, tool: Tool, chip: &str) -> Result<u32, String> {
 }
 
 /// Like [`super::commands`]. Unless `-print` is on, it has read the board.
-pub(crate) fn commands(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Vec<Command>, Failure> {
-    let value = |name: &str| flags::value(matches, name);
-    let (tool, chip) = tool(value("board"), value("chip"))?;
-    let place = Place::of(matches, tool, &chip)?.ok_or("-partition or -address is needed")?;
+pub(crate) fn commands(context: &mut Context<'_>, request: &Request<'_>) -> Result<Vec<Command>, Error> {
+    let (tool, chip) = tool(request.board, request.chip)?;
+    let place =
+        Place::of(request.partition, request.address, tool, &chip)?.ok_or("-partition or -address is needed")?;
     let why = "cannot be used with -partition or -address, which write only the settings";
-    flags::refuse(matches, &["credentials", "flash", "mac"], why)?;
-    if !flags::values(matches, "args").is_empty() {
+    refuse(&[("credentials", request.credentials), ("flash", request.flash), ("mac", request.mac)], why)?;
+    if request.firmware.is_some() {
         return Err(format!("FIRMWARE {why}").into());
     }
     if matches!(tool, Tool::ProbeRs(_)) {
-        flags::refuse(matches, &["port"], "is only for boards that QEMU emulates, and for an ESP32")?;
+        refuse(&[("port", request.port)], "is only for boards that QEMU emulates, and for an ESP32")?;
     }
-    let path = value("settings").ok_or_else(|| Failure::Usage("The flag -settings is needed.".to_owned()))?;
-    if path == "-" && value("uf2").is_none() {
+    let path = request.settings.ok_or_else(|| Error::Usage("The flag -settings is needed.".to_owned()))?;
+    if path == "-" && request.uf2.is_none() {
         return Err("probe-rs and espflash read the images themselves: give a file instead of \"-\"".into());
     }
     let image = Files::new(context.input).read(path)?;
@@ -118,18 +117,18 @@ pub(crate) fn commands(context: &mut Context<'_>, matches: &ArgMatches) -> Resul
     if let Some(warning) = settings::unreachable(&decoded) {
         context.complain(&warning);
     }
-    let board = Board { chip: &chip, port: value("port"), is_printed: flags::is_on(matches, "print") };
-    let commands = match (value("uf2"), place) {
+    let board = Board { chip: &chip, port: request.port, is_printed: request.is_printed };
+    let commands = match (request.uf2, place) {
         (Some(out), Place::Address(address)) if chip == "RP2040" => {
             check_last_sector(address).map_err(|why| place.refusal(&why))?;
-            write_uf2(context, matches, out, &uf2::image(address, &image)?)?;
+            write_uf2(context, request, out, &uf2::image(address, &image)?)?;
             Vec::new()
         }
         (Some(_), _) => return Err(format!("-uf2 is for boards with an RP2040, and not for {chip}").into()),
         (None, Place::Address(address)) if matches!(tool, Tool::ProbeRs(_)) => {
             board.with_probe(context, address, room, path).map_err(|why| place.refusal(&why))?
         }
-        (None, _) => vec![board.with_espflash(context, place, path).map_err(|why| place.refusal(&why))?],
+        (None, _) => board.with_espflash(context, place, path).map_err(|why| place.refusal(&why))?,
     };
     if board.is_printed && !commands.is_empty() {
         context.complain("Without -print, the board is read first, and a place that is in use is refused.");
@@ -151,11 +150,11 @@ fn check_last_sector(address: u32) -> Result<(), String> {
 }
 
 /// A board on its cable.
-struct Board<'a> {
-    chip: &'a str,
-    port: Option<&'a str>,
+pub(super) struct Board<'a> {
+    pub chip: &'a str,
+    pub port: Option<&'a str>,
     /// The commands are only printed, so it is not read.
-    is_printed: bool,
+    pub is_printed: bool,
 }
 
 impl Board<'_> {
@@ -165,15 +164,13 @@ impl Board<'_> {
         command
     }
 
-    fn with_espflash(&self, context: &mut Context<'_>, place: Place<'_>, image: &str) -> Result<Command, String> {
+    fn with_espflash(&self, context: &mut Context<'_>, place: Place<'_>, image: &str) -> Result<Vec<Command>, String> {
         let address = match place {
             Place::Partition(_) if self.is_printed => "OFFSET".to_owned(),
             Place::Address(address) if self.is_printed => format!("{address:#x}"),
             _ => format!("{:#x}", self.free_sector(context, place)?),
         };
-        let mut write = self.command("espflash", "write-bin");
-        write.args([&address, image]);
-        Ok(write)
+        Ok(self.write(Tool::Espflash(""), &address, image))
     }
 
     /// Reads the flash of an ESP32, and leaves the chip in its boot loader.
@@ -222,10 +219,20 @@ impl Board<'_> {
             command.args(["b8", &address, &size.to_string(), "--format", "binary", "--output"]);
             check_free(&read(context, command, size)?)?;
         }
+        Ok(self.write(Tool::ProbeRs(""), &address, image))
+    }
+
+    /// Returns the commands that write an image, and restart the board.
+    pub fn write(&self, tool: Tool, address: &str, image: &str) -> Vec<Command> {
+        if matches!(tool, Tool::Espflash(_)) {
+            let mut write = self.command("espflash", "write-bin");
+            write.args([address, image]);
+            return vec![write];
+        }
         let mut write = self.command("probe-rs", "download");
         // A sector may have 128 KB, and a part of the firmware.
-        write.args(["--restore-unwritten", "--binary-format", "bin", "--base-address", &address, image]);
-        Ok(vec![write, self.command("probe-rs", "reset")])
+        write.args(["--restore-unwritten", "--binary-format", "bin", "--base-address", address, image]);
+        vec![write, self.command("probe-rs", "reset")]
     }
 }
 

@@ -1,0 +1,202 @@
+//! The flags that several of these commands have, and their types.
+
+use agent_embedded::provision::Settings;
+use clap::{Arg, ArgMatches, Command};
+
+use crate::cli::{
+    ask,
+    context::Context,
+    device::{
+        cable::model::Kind,
+        cluster::policy::Needs,
+        delivery::Cable,
+        error::Error,
+        image::{node_meta, site::Wanted},
+        record::{change::Intent, edit::Edit, take_over::Image},
+    },
+    files::Files,
+    flags,
+};
+
+/// Adds `-cluster`, and the flags that say how to reach the agent.
+pub fn cluster(command: Command) -> Command {
+    flags::http(command).arg(cluster_flag())
+}
+
+pub fn cluster_flag() -> Arg {
+    flags::text(
+        "cluster",
+        "directory",
+        "The directory from `cluster create`. The default is that of `setup`, or ./cluster.",
+    )
+}
+
+/// The flags of [`edit`].
+pub fn settings() -> [Arg; 10] {
+    [
+        flags::text("wifi", "name", "The Wi-Fi network."),
+        flags::text("wifi-password-file", "file", "File with its password. With \"-\", you type it, or pipe it in."),
+        flags::switch(
+            "remote",
+            "Send heartbeats to a server instead of gossiping: for NAT, firewalls and cellular links.",
+        ),
+        flags::text(
+            "heartbeat",
+            "duration",
+            "The time between the heartbeats of a remote board, 10s to 15m. The default is 30s.",
+        ),
+        flags::list(
+            "node-meta",
+            "key:value",
+            "Node metadata, such as room:attic. A board has up to 4 keys, with 80 bytes in all.",
+        ),
+        flags::list("update-key", "key", {
+            "The public key from `device key`. Without one, a board takes neither updates nor settings over the air. A \
+             second one is for emergencies."
+        }),
+        flags::text(
+            "site",
+            "name",
+            "Bind the board to a site, such as a customer's network, and hide other sites from it.",
+        ),
+        flags::switch("no-site", "The board has no site, and sees all."),
+        flags::list("service", "name", {
+            "Allow a service that your firmware registers. May be given several times. For a new board, the default is thermo, \
+             as in Lictor's own firmware."
+        }),
+        flags::list("watch-key", "key", "Allow a key that your firmware watches. May be given several times."),
+    ]
+}
+
+/// The flag of [`read_settings_file`].
+pub fn settings_file() -> Arg {
+    flags::text("settings", "file", {
+        "JSON with further settings, such as a static address; `device provision -h` lists them. Or an image of this board, \
+         from which all are taken."
+    })
+}
+
+/// The flags of [`cable`].
+pub fn hardware() -> [Arg; 7] {
+    [
+        flags::text("board", "name", "The kind of board, such as esp32-c3, or emulated. With -chip: your product."),
+        flags::text("chip", "name", "The chip of your own product, as for `device flash`."),
+        flags::text("firmware", "path", "An ELF file, or a directory with firmware. The default is the package's."),
+        flags::text("partition", "name", "ESP32: keep the firmware, and write the settings into this partition."),
+        flags::text("address", "number", "Keep the firmware, and write the settings at this address in the flash."),
+        flags::text("port", "path", "The USB port of an ESP32, or the drive of a Pico, if it is not found."),
+        flags::text("timeout", "duration", "How long to wait until the board has joined. The default is 2m."),
+    ]
+}
+
+/// The flags of [`intent`], besides `-rotate`.
+pub fn former_verbs() -> [Arg; 3] {
+    [
+        flags::switch("keep-token", "Change the board that has this name, like `device set`."),
+        flags::switch("replace", "Replace the board that has this name, like `device replace`."),
+        flags::switch("force", "With -replace: also lock out a remote board that still sends heartbeats."),
+    ]
+    .map(flags::advanced)
+}
+
+/// Returns the names of flags.
+pub fn names(flags: &[Arg]) -> Vec<&str> {
+    flags.iter().map(|flag| flag.get_id().as_str()).collect()
+}
+
+/// Reads the flags of [`settings`], and the password.
+pub fn edit(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Edit, Error> {
+    let text = |name| flags::value(matches, name).map(str::to_owned);
+    let node_meta: Result<_, _> = flags::values(matches, "node-meta").iter().map(|it| node_meta::flag(it)).collect();
+    let mut edit = Edit {
+        remote: matches.get_one("remote").copied(),
+        heartbeat: text("heartbeat"),
+        wifi: text("wifi"),
+        update_keys: flags::values(matches, "update-key"),
+        node_meta: node_meta.map_err(Error::Usage)?,
+        site: site(matches)?,
+        needs: needs(matches)?,
+        ..Edit::default()
+    };
+    edit.wifi_password = match flags::value(matches, "wifi-password-file") {
+        Some("-") if context.terminal.can_ask => Some(ask::secret(context, "Wi-Fi password (hidden)")?),
+        path @ Some(_) => Some(Files::new(context.input).password(path)?),
+        None => None,
+    };
+    Ok(edit)
+}
+
+/// Returns the reader for the files of a command, after [`edit`] may have used up the standard input.
+pub fn files<'a>(context: &'a mut Context<'_>, matches: &ArgMatches) -> Files<'a> {
+    let mut files = Files::new(context.input);
+    files.is_taken = flags::optional(matches, "wifi-password-file") == Some("-");
+    files
+}
+
+/// Adds the file of `-settings` to an edit.
+pub fn read_settings_file(context: &mut Context<'_>, matches: &ArgMatches, edit: &mut Edit) -> Result<(), Error> {
+    let Some(path) = flags::value(matches, "settings") else { return Ok(()) };
+    let bytes = files(context, matches).read(path)?;
+    if Settings::decode(&bytes).is_err() {
+        return edit.read_fields(
+            path,
+            &agent_config::load::encoding::decode(&bytes).map_err(|why| Error::invalid(path, why))?,
+        );
+    }
+    edit.origin = Some(path.to_owned());
+    edit.image =
+        Some(Image::decode(path, &bytes)?.ok_or_else(|| edit.invalid("it was not made for a secure cluster"))?);
+    Ok(())
+}
+
+/// Reads `-site` and `-no-site`. An empty name is usually a variable that is not set, and is refused.
+pub fn site(matches: &ArgMatches) -> Result<Wanted, Error> {
+    match (flags::value(matches, "site"), flags::is_on(matches, "no-site")) {
+        (Some(_), true) => Err(Error::Usage("-site and -no-site contradict each other.".to_owned())),
+        (Some(given), false) => agent_base::site::parse(given)
+            .map(Wanted::Site)
+            .map_err(|why| Error::Usage(format!("-site={given}: {why}."))),
+        (None, true) => Ok(Wanted::NoSite),
+        (None, false) => Ok(Wanted::Unchanged),
+    }
+}
+
+/// Reads `-service` and `-watch-key`.
+pub fn needs(matches: &ArgMatches) -> Result<Needs, Error> {
+    Ok(Needs::named(&flags::values(matches, "service"), &flags::values(matches, "watch-key"))?)
+}
+
+/// Reads the flags of [`hardware`].
+pub fn cable(matches: &ArgMatches) -> Result<Cable, Error> {
+    let text = |name| flags::value(matches, name).map(str::to_owned);
+    Ok(Cable {
+        kind: Kind {
+            board: text("board"),
+            chip: text("chip"),
+            firmware: text("firmware"),
+            partition: text("partition"),
+            address: text("address"),
+        },
+        port: text("port"),
+        timeout: flags::duration(matches, "timeout", "2m")?,
+        writes_firmware: true,
+    })
+}
+
+/// Reads the flags that stand for verbs in `device setup` and `device provision`.
+pub fn intent(matches: &ArgMatches) -> Result<Intent, Error> {
+    flags::needs(matches, "force", "replace")?;
+    let verbs = [("replace", replacement(matches)), ("keep-token", Intent::Set), ("rotate", Intent::Rotate)];
+    let mut given = verbs.into_iter().filter(|(flag, _)| flags::is_given(matches, flag));
+    match (given.next(), given.next()) {
+        (Some((first, _)), Some((second, _))) => {
+            Err(format!("-{first} cannot be used with -{second}: choose one").into())
+        }
+        (verb, _) => Ok(verb.map_or(Intent::Add, |(_, intent)| intent)),
+    }
+}
+
+/// Reads `-force` of a replacement.
+pub fn replacement(matches: &ArgMatches) -> Intent {
+    if flags::is_on(matches, "force") { Intent::ReplaceLive } else { Intent::Replace }
+}

@@ -1,0 +1,274 @@
+//! Changes one board: its record, the cluster, and the board itself by cable, over the air or through a file.
+
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
+
+use agent_embedded::update::{Metadata, Protection};
+
+use super::{
+    cable::{
+        emulated::Emulator,
+        hardware::{self, Hardware},
+        joining::Waiter,
+        model::{Kind, Model},
+    },
+    error::Error,
+    ota::configure::{self, Fate, Options, Outgoing},
+    record::{
+        Record,
+        access::Access,
+        change::{Change, Intent},
+        edit::Edit,
+        output,
+        registry::Registry,
+        store,
+    },
+};
+use crate::cli::{
+    cluster::folder::{self, BOARD_IMAGE},
+    context::{Context, Outcome},
+    interrupt::Interrupt,
+};
+
+/// What is to be done to a board.
+pub struct Request<'a> {
+    pub access: &'a Access,
+    pub name: String,
+    pub intent: Intent,
+    pub edit: Edit,
+}
+
+/// What the user has said about the cable.
+#[derive(Clone)]
+pub struct Cable {
+    pub kind: Kind,
+    pub port: Option<String>,
+    /// How long the board may need to join.
+    pub timeout: Duration,
+    pub writes_firmware: bool,
+}
+
+impl Request<'_> {
+    /// Changes the site and the rules. The board gets nothing.
+    pub fn in_cluster(&self, context: &mut Context<'_>) -> Result<(), Error> {
+        let mut registry = Registry::lock(self.access)?;
+        let mut board = registry.board(&self.name)?;
+        let before = board.record.clone();
+        registry.plan_rights(&mut board, &self.edit)?;
+        registry.save(&mut board)?;
+        registry.report_site(context, &before, &board.record, &self.edit.site);
+        context.say(&format!("The token of {} is up to date. The board needs no new settings", before.name));
+        Ok(())
+    }
+
+    /// Writes the image to a file.
+    pub fn to_file(&self, context: &mut Context<'_>, path: &str) -> Result<(), Error> {
+        output::check_target(path)?;
+        let mut registry = Registry::lock(self.access)?;
+        let mut change = self.plan(context, &mut registry, &self.edit)?;
+        if self.intent == Intent::Rotate {
+            registry.check_air(&change.board.record)?;
+        }
+        let written = registry
+            .begin(&mut change)
+            .and_then(|()| output::write(context, Some(&registry), &[(path, &change.image)]));
+        if let Err(cause) = written {
+            return Err(registry.revert(&[change], cause));
+        }
+        self.commit(context, &mut registry, &mut change)?;
+        context
+            .say(&format!("Wrote the settings of {} to {path}, for `device flash` or `device configure`", self.name));
+        Ok(())
+    }
+
+    /// Sends the image to the running board, which keeps it only if it is healthy with it.
+    pub fn over_the_air(&self, context: &mut Context<'_>, options: Options) -> Outcome {
+        let mut registry = Registry::lock(self.access)?;
+        let mut change = self.plan(context, &mut registry, &self.edit)?;
+        let name = change.board.record.name.clone();
+        registry.check_air(&change.before)?;
+        self.check_mode(&registry, &change.board.record)?;
+        let mut parcel = Outgoing::new("the new image", change.image.clone(), None)?;
+        if let Err(cause) = registry.begin(&mut change) {
+            return Err(registry.revert(&[change], cause).into());
+        }
+        parcel.add_tokens(&change.board.tokens);
+        let parcels = BTreeMap::from([(name.clone(), parcel)]);
+        let sent = registry.during(&mut change, || configure::send(context, &self.access.client, parcels, options))?;
+        match sent.fates[&name] {
+            Fate::Kept => {
+                change.board.confirm(&change.secret);
+                self.commit(context, &mut registry, &mut change)?;
+                output::update_own_image(self.access, &name, &change.image)?;
+            }
+            Fate::MayKeep => context.complain(&format!(
+                "Warning: it is unknown whether {name} has kept the new settings. Repeat the command"
+            )),
+            // The board may be on trial with the new token.
+            Fate::Tried if self.intent == Intent::Rotate => {
+                context.complain(&format!("Warning: both tokens of {name} hold until this command succeeds"))
+            }
+            Fate::Tried | Fate::NotSent => {
+                let cause = format!("{name} keeps its old settings, and so does its record");
+                context.complain(&registry.revert(&[change], cause.into()).to_string());
+            }
+        }
+        sent.outcome
+    }
+
+    /// Finds the board on its cable, and asks for what is missing. `record` is the present one.
+    pub fn connect(&mut self, context: &mut Context<'_>, record: &Record, cable: &Cable) -> Result<Hardware, Error> {
+        let is_known = self.intent != Intent::Add;
+        let known = if is_known { record.hardware.clone().or_else(|| self.emulator().kind()) } else { None };
+        let model = Model::choose(context, cable.kind.or(known))?;
+        let Edit { wifi, wifi_password, fields, image, .. } = &mut self.edit;
+        let names_wifi = wifi.is_some() || wifi_password.is_some();
+        if names_wifi {
+            model.check_has_wifi()?;
+        }
+        let hardware = Hardware::find(context, model, cable.port.as_deref())?;
+        let has_wifi = is_known && record.settings.as_ref().is_some_and(|settings| !settings.wifi.is_empty());
+        if !has_wifi && image.is_none() && (names_wifi || hardware.model.needs_wifi()) {
+            let name = wifi.take().or_else(|| Some(fields.get("wifi")?.as_str()?.to_owned()));
+            let network = hardware::ask_for_wifi(context, name, wifi_password.take())?;
+            *wifi = Some(network.name);
+            *wifi_password = Some(network.password);
+        }
+        Ok(hardware)
+    }
+
+    /// Writes the image to the board, and waits until that has joined.
+    pub fn by_cable(
+        &self,
+        context: &mut Context<'_>,
+        cable: &Cable,
+        hardware: &Hardware,
+        interrupt: &Interrupt,
+    ) -> Result<(), Error> {
+        let model = &hardware.model;
+        let emulator = self.emulator();
+        let mut registry = Registry::lock(self.access)?;
+        let mut change = self.plan(context, &mut registry, &self.edit_for(model)?)?;
+        let record = &mut change.board.record;
+        record.hardware = if model.is_emulated() { None } else { Some(model.kind.clone()) };
+        let name = record.name.clone();
+        let advice = hardware.advice(record.settings.as_ref().map_or("", |settings| &settings.wifi));
+        let mut waiter = Waiter::new(&self.access.client, &name, cable.timeout, interrupt)?;
+        let is_same_board = matches!(self.intent, Intent::Set | Intent::Rotate);
+        if !is_same_board {
+            waiter.accept_present_start();
+        }
+        // A command that was killed may have left the emulator running. It stays the same board.
+        let is_repeated = self.intent == Intent::Add && change.before.is_admitted() && emulator.is(model);
+        let path = folder::board(self.directory(), &name).join(BOARD_IMAGE);
+        let previous = fs::read(&path).ok();
+        let mut start = |context: &mut Context<'_>| -> Result<String, Error> {
+            if model.is_emulated() && (is_same_board || is_repeated) {
+                emulator.stop().map(drop)
+            } else {
+                emulator.erase()
+            }?;
+            if model.is_emulated() {
+                emulator.create(model)?;
+                emulator.start()?;
+            }
+            Ok(waiter.wait(context, model.is_emulated().then_some(&emulator), &advice)?)
+        };
+
+        let written = registry
+            .begin(&mut change)
+            .and_then(|()| output::write(context, Some(&registry), &[(&path.display().to_string(), &change.image)]));
+        if let Err(cause) = written {
+            return Err(registry.revert(&[change], cause));
+        }
+        let flashed = registry.during(&mut change, || {
+            hardware.flash(context, &path, cable.writes_firmware, interrupt)?;
+            // New hardware can only join after the commit has freed the node.
+            Ok(if self.intent.is_replacement() { None } else { Some(start(context)) })
+        })?;
+        let joined = match flashed {
+            Err(cause) | Ok(Some(Err(cause))) if self.intent == Intent::Add => {
+                return Err(self.give_up(&mut registry, change, cause));
+            }
+            // The tool may have written the new token before it failed.
+            Err(cause) if self.intent == Intent::Rotate => return Err(cause),
+            Err(cause) => {
+                match previous {
+                    Some(image) => output::update_own_image(self.access, &name, &image)?,
+                    None => store::delete(&path)?,
+                }
+                return Err(registry.revert(&[change], cause));
+            }
+            Ok(joined) => joined,
+        };
+        if matches!(joined, Some(Ok(_))) {
+            change.board.confirm(&change.secret);
+        }
+        self.commit(context, &mut registry, &mut change)?;
+        drop(registry);
+        let report = joined.unwrap_or_else(|| start(context))?;
+        context.say(&report);
+        Ok(())
+    }
+
+    /// Takes back a new board that has not joined. Returns the error for the user.
+    fn give_up(&self, registry: &mut Registry, change: Change, cause: Error) -> Error {
+        // An earlier command that was killed may have given the same token to a board that runs.
+        if change.before.is_admitted() {
+            return cause;
+        }
+        if let Err(reversal) = self.emulator().delete_files() {
+            return Error::Unfinished { cause: cause.into(), reversal: reversal.into() };
+        }
+        registry
+            .revert(&[change], format!("{cause}\n{} was not added, so you can repeat the command.", self.name).into())
+    }
+
+    /// Returns the edit with the address that only an emulator has.
+    fn edit_for(&self, model: &Model) -> Result<Edit, Error> {
+        let mut edit = self.edit.clone();
+        if model.is_emulated() {
+            edit.advertise = Some(self.emulator().free_address(&self.access.client)?.to_string());
+        } else if self.emulator().exists() {
+            edit.unset.push("advertise".to_owned());
+        }
+        Ok(edit)
+    }
+
+    /// Refuses to convert a board that the user has not asked to convert. `device provision` may have changed the record
+    /// for an image that was never sent.
+    fn check_mode(&self, registry: &Registry, record: &Record) -> Result<(), Error> {
+        let Some(metadata) = Metadata::parse(|key| registry.nodes.meta(&record.name, key)) else { return Ok(()) };
+        let is_remote = metadata.protection == Some(Protection::Remote);
+        if self.edit.mode().is_none() && record.settings.as_ref().is_some_and(|settings| settings.remote != is_remote) {
+            return Err(format!(
+                "{} and its record disagree about whether it is remote: run `device set` with -remote or -remote=false",
+                record.name
+            )
+            .into());
+        }
+        Ok(())
+    }
+
+    fn plan(&self, context: &mut Context<'_>, registry: &mut Registry, edit: &Edit) -> Result<Change, Error> {
+        let board = registry.board(&self.name)?;
+        let change = registry.plan(context, &self.name, board, self.intent, edit)?;
+        output::warn(context, &self.name, &change.image, Some(&change.board.record));
+        Ok(change)
+    }
+
+    fn commit(&self, context: &mut Context<'_>, registry: &mut Registry, change: &mut Change) -> Result<(), Error> {
+        registry.commit(context, change)?;
+        if self.intent == Intent::Add || self.edit.names_rights() {
+            registry.report_site(context, &change.before, &change.board.record, &self.edit.site);
+        }
+        Ok(())
+    }
+
+    pub fn emulator(&self) -> Emulator {
+        Emulator::new(self.directory(), &self.name)
+    }
+
+    fn directory(&self) -> &Path {
+        self.access.directory.as_deref().expect("these commands require a directory")
+    }
+}

@@ -1,0 +1,137 @@
+//! Why a board cannot be added, shown, changed or removed.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use agent_base::text::io_error_text;
+
+use crate::cli::{
+    client::ClientError,
+    context::{Failure, Outcome},
+};
+
+/// The texts name the command of each flag that they advise, because several commands return them. A lone `String` is
+/// the name of the board, unless the variant says otherwise.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("There is no board {0}. `device list` shows the boards, and `device setup` adds one")]
+    NoBoard(String),
+    #[error("No board {0} has a record, and there is no such file. `device list` shows the boards and devices")]
+    NoRecord(String),
+    #[error(
+        "{0} was removed. `device setup` adds a new board with this name, and `device restore -force {0}` admits the old one again"
+    )]
+    Removed(String),
+    #[error(
+        "The name {0} is in use. Choose another one for a new board. `device set {0}` changes the present board, and `device replace {0}` locks it out in favour of new hardware"
+    )]
+    NameInUse(String),
+    #[error("{name} is the name of {owner}: choose another one")]
+    NotABoard { name: String, owner: &'static str },
+    #[error(
+        "The name {name} is in use by a board {place}. Choose another one for a new board, because all sites share the names. `device set {name}` moves the present board"
+    )]
+    OtherSite { name: String, place: String },
+    #[error(
+        "The token of {0} was deleted, or was made by hand. `device replace {0}` makes a new one, and `device remove {0}` frees the name"
+    )]
+    NoToken(String),
+    #[error(
+        "The cluster has lost the token of {0}. If the board is still in service, run `device restore {0}`. Otherwise, run `device remove {0}`"
+    )]
+    Lost(String),
+    #[error(
+        "{0} is a remote board that still sends heartbeats, and a replacement would lock it out. `device rotate {0}` gives it a new token. To lock it out, add -force"
+    )]
+    StillRuns(String),
+    #[error(
+        "{0} takes no settings over the air: that needs an ESP32 or a Pico, and an -update-key in its settings. Connect it, and use -cable of `device set` or `device rotate`"
+    )]
+    CableOnly(String),
+    #[error(
+        "The current settings of {0} are not in this cluster directory: another computer or an older version has made them. Pass the board's image with -settings=FILE, or copy its record in boards.d from that computer"
+    )]
+    UnknownSettings(String),
+    #[error(
+        "{0} was changed with another copy of the cluster directory, and also with this one. Copy its record in boards.d from there, or run `device restore -force {0}` if this one is right"
+    )]
+    Conflict(String),
+    #[error("Another command is changing {0}. Repeat this one when it has ended")]
+    Busy(String),
+    #[error(
+        "The image {path} has a token of {name} that the cluster does not know, and {why}. If the board runs with it, run `device restore -force {path}`. Otherwise, delete the image"
+    )]
+    DoubtfulImage { name: String, path: String, why: &'static str },
+    #[error("Error in {origin}: {why}")]
+    Invalid { origin: String, why: String },
+    #[error("Error {doing} {}: {}", path.display(), io_error_text(source))]
+    File { doing: &'static str, path: PathBuf, source: io::Error },
+    #[error("Error {doing}: {source}")]
+    Request { doing: String, source: ClientError },
+    #[error("ACLs are not enabled in this cluster, and boards need them: run `acl enable` first")]
+    NoAcls,
+    #[error(
+        "Error reading ACLs: {0}. In a new cluster, run `acl enable` first. Otherwise, pass a management token: -cluster=DIRECTORY takes the one in that directory"
+    )]
+    Denied(ClientError),
+    #[error("Error reading ACLs: {0}. Run this command on a server, or select one with -http-addr")]
+    Unreachable(ClientError),
+    #[error("You have no emulated board {0}. A real one is switched with its plug")]
+    NotEmulated(String),
+    /// Flags are missing, or contradict each other.
+    #[error("{0}")]
+    Usage(String),
+    /// A change has failed, and so has its reversal.
+    #[error("{cause}\nThe change could not be reverted, so repeat the command: {reversal}")]
+    Unfinished { cause: Box<Error>, reversal: Box<Error> },
+    /// The message of a tool, a dialog or a helper that other commands share. No caller acts on its cause.
+    #[error("{0}")]
+    Message(String),
+}
+
+impl Error {
+    /// Returns the argument of `map_err` for a request. `doing` continues "Error", and is followed by the `subject`.
+    pub fn request(doing: &str, subject: &str) -> impl Fn(ClientError) -> Error {
+        move |source| Error::Request { doing: format!("{doing} {subject}"), source }
+    }
+
+    /// Returns the argument of `map_err` for a file.
+    pub fn file(doing: &'static str, path: &Path) -> impl Fn(io::Error) -> Error {
+        move |source| Error::File { doing, path: path.to_owned(), source }
+    }
+
+    /// Returns the error for invalid content. `origin` is a file, perhaps with a line.
+    pub fn invalid(origin: impl ToString, why: impl ToString) -> Error {
+        Error::Invalid { origin: origin.to_string(), why: why.to_string() }
+    }
+}
+
+impl From<String> for Error {
+    fn from(text: String) -> Self {
+        Error::Message(text)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Usage(text) => Failure::Usage(text),
+            error => Failure::Text(error.to_string()),
+        }
+    }
+}
+
+impl From<&str> for Error {
+    fn from(text: &str) -> Self {
+        Error::Message(text.to_owned())
+    }
+}
+
+/// Does the work for all boards, and returns the errors of those that have failed.
+pub fn all(results: impl Iterator<Item = Result<(), Error>>) -> Outcome {
+    let mut errors: Vec<String> = results.filter_map(Result::err).map(|error| error.to_string()).collect();
+    errors.dedup();
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n").into()) }
+}

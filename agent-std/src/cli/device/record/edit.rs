@@ -1,0 +1,110 @@
+//! What the user has named about a board. Everything else stays as it is.
+
+use serde_json::{Map, Value, json};
+
+use super::take_over::Image;
+use crate::cli::device::{
+    cluster::policy::Needs,
+    error::Error,
+    image::{
+        settings::Input,
+        site::{self, Wanted},
+    },
+};
+
+/// The changes, in the order in which they are applied.
+#[derive(Clone, Default)]
+pub struct Edit {
+    /// Where the settings come from, for messages: a file, perhaps with a line.
+    pub origin: Option<String>,
+    /// An image of the board, whose settings replace all others.
+    pub image: Option<Image>,
+    /// Fields that get their defaults, or `node_meta.KEY`.
+    pub unset: Vec<String>,
+    /// The fields of a JSON file, or of a table's row.
+    pub fields: Map<String, Value>,
+    pub remote: Option<bool>,
+    pub heartbeat: Option<String>,
+    pub advertise: Option<String>,
+    pub wifi: Option<String>,
+    pub wifi_password: Option<String>,
+    pub update_keys: Vec<String>,
+    pub node_meta: Vec<(String, String)>,
+    pub site: Wanted,
+    /// What the firmware needs besides the rules that it has.
+    pub needs: Needs,
+}
+
+impl Edit {
+    /// Reads the fields of a JSON file.
+    pub fn read_fields(&mut self, origin: &str, text: &str) -> Result<(), Error> {
+        self.origin = Some(origin.to_owned());
+        // Parsing the text gives errors their line.
+        Input::parse(text).map_err(|why| self.invalid(why))?;
+        self.fields = serde_json::from_str(text).map_err(|why| self.invalid(why))?;
+        if let Some(meta) = self.fields.remove("meta") {
+            self.fields.insert("node_meta".to_owned(), meta);
+        }
+        Ok(())
+    }
+
+    /// Whether anything is named that the board itself must get.
+    pub fn names_settings(&self) -> bool {
+        let texts = [&self.origin, &self.heartbeat, &self.advertise, &self.wifi, &self.wifi_password];
+        let has_lists = !self.unset.is_empty() || !self.update_keys.is_empty() || !self.node_meta.is_empty();
+        texts.iter().any(|text| text.is_some()) || has_lists || self.remote.is_some()
+    }
+
+    /// Whether anything is named that only the servers must know.
+    pub fn names_rights(&self) -> bool {
+        self.site != Wanted::Unchanged || !self.needs.is_empty()
+    }
+
+    /// Returns whether the board is to be remote, if that is named.
+    pub fn mode(&self) -> Option<bool> {
+        self.remote.or_else(|| self.fields.get("remote")?.as_bool())
+    }
+
+    /// Returns the changed settings.
+    pub fn apply(&self, before: &Input) -> Result<Input, Error> {
+        let mut before = before.clone();
+        if let Some(is_remote) = self.mode() {
+            before.convert(is_remote);
+        }
+        let mut fields = json!(before);
+        for name in &self.unset {
+            let removed = match name.split_once('.') {
+                Some((object, key)) => remove(fields.get_mut(object.replace('-', "_")), key),
+                None => remove(Some(&mut fields), &name.replace('-', "_")),
+            };
+            if removed.is_none() || name == "name" {
+                return Err(
+                    format!("-unset={name}: there is no such setting to remove. `device show` lists them").into()
+                );
+            }
+        }
+        for (name, value) in &self.fields {
+            fields[name] = value.clone();
+        }
+        let mut after: Input = serde_json::from_value(fields).map_err(|why| self.invalid(why))?;
+        after.remote = self.remote.unwrap_or(after.remote);
+        after.heartbeat = self.heartbeat.clone().or(after.heartbeat);
+        after.advertise = self.advertise.clone().or(after.advertise);
+        after.wifi = self.wifi.clone().unwrap_or(after.wifi);
+        if !self.update_keys.is_empty() {
+            after.update_keys.clone_from(&self.update_keys);
+        }
+        after.node_meta.extend(self.node_meta.iter().cloned());
+        site::check_label(&after.node_meta).map_err(|why| self.invalid(why))?;
+        Ok(after)
+    }
+
+    /// Returns the error for settings that cannot be used.
+    pub fn invalid(&self, why: impl ToString) -> Error {
+        Error::invalid(self.origin.as_deref().unwrap_or("the settings"), why)
+    }
+}
+
+fn remove(object: Option<&mut Value>, key: &str) -> Option<Value> {
+    object?.as_object_mut()?.remove(key)
+}

@@ -1,0 +1,91 @@
+//! Brings a record up to date with what was done without it: in the web UI, with `acl` commands, by an older version, or on
+//! another computer. There is no I/O here.
+
+use std::collections::BTreeSet;
+
+use super::{
+    State, key_id,
+    registry::{Board, Standing},
+    revision::Cluster,
+};
+use crate::cli::device::cluster::board_acls;
+
+impl Board {
+    /// `revoked` are the key IDs of the tokens that the cluster knows as revoked.
+    pub(super) fn follow(&mut self, revoked: &BTreeSet<String>) {
+        for secret in self.all_secrets().iter().filter(|secret| revoked.contains(&key_id(secret))) {
+            self.record.revoke(secret);
+        }
+        match self.record.revision.compare(&self.stamp.revision) {
+            Cluster::Behind => {}
+            Cluster::Same => self.follow_acls(),
+            Cluster::Diverged if self.record.is_admitted() => {
+                self.standing = Standing::Conflict;
+                return;
+            }
+            Cluster::Ahead | Cluster::Diverged => {
+                self.follow_stamp();
+                self.follow_acls();
+            }
+        }
+        let record = &mut self.record;
+        if record.valid_token().is_none() && record.rotated.is_some() {
+            record.token = record.rotated.take();
+        }
+        if record.state != State::Absent && !record.is_admitted() && self.tokens.is_empty() && self.policy.is_none() {
+            record.state = State::Removed;
+        }
+        if self.record.secrets().next().is_some_and(|secret| !self.has_token(secret)) {
+            self.standing = Standing::Lost;
+        }
+    }
+
+    fn follow_stamp(&mut self) {
+        let theirs = &self.stamp.revision;
+        let own = &mut self.record.revision;
+        self.record.has_outdated_settings |= own.settings != theirs.settings;
+        if own.hardware != theirs.hardware {
+            self.record.hardware = None;
+        }
+        own.merge(theirs);
+        own.settings.clone_from(&theirs.settings);
+        own.hardware.clone_from(&theirs.hardware);
+        self.record.site.clone_from(&self.stamp.site);
+    }
+
+    /// The cluster has had everything in the record, so whatever differs now was changed on purpose.
+    fn follow_acls(&mut self) {
+        for secret in self.all_secrets() {
+            if !self.has_token(&secret) {
+                self.record.revoke(&secret);
+            }
+        }
+        let valid: Vec<_> = self.valid_tokens().cloned().collect();
+        let record = &mut self.record;
+        if !record.is_admitted()
+            && let Some(token) = valid.iter().find(|token| !board_acls::is_unconfirmed(token)).or(valid.first())
+        {
+            // An older version leaves no stamp when it replaces a board, or adds another one under this name.
+            if record.revision == self.stored.revision {
+                record.has_outdated_settings = true;
+                if record.state == State::Removed {
+                    *record = record.successor(&record.name);
+                }
+            }
+            record.token = Some(token.secret_id.clone());
+            record.state = State::InService;
+        }
+        if record.rotated.is_none() {
+            let next = valid.iter().find(|token| board_acls::is_unconfirmed(token) && !record.admits(&token.secret_id));
+            record.rotated = next.map(|token| token.secret_id.clone());
+        }
+        let mut sites: BTreeSet<String> = valid.iter().flat_map(board_acls::sites).collect();
+        // A deleted role must not widen what the board sees.
+        if !sites.is_empty() && record.site.as_ref().is_none_or(|own| !sites.contains(own)) {
+            record.site = sites.pop_first();
+        }
+        if let Some(policy) = &self.policy {
+            record.rules.clone_from(&policy.rules);
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! Works out the next record and the image of a board, and refuses what could not work. Nothing is written here.
+
+use agent_base::{
+    site::{META, role_name},
+    text::uuid,
+};
+use agent_embedded::update::RELEASE;
+use agent_health::registration::UNREGISTERED;
+
+use super::{
+    Record, State,
+    change::{Change, Intent},
+    edit::Edit,
+    registry::{Board, Registry, Standing},
+};
+use crate::cli::{
+    context::Context,
+    device::{
+        cluster::{
+            policy::{self, Needs},
+            remote,
+        },
+        error::Error,
+        image::{
+            settings::{Input, Secrets},
+            site::{self, Wanted},
+        },
+    },
+};
+
+impl Registry {
+    /// Whether a new board can have the name of this one.
+    pub fn is_free(&self, board: &Board) -> Result<bool, Error> {
+        let name = &board.record.name;
+        let has_token = board.record.is_admitted() || board.valid_tokens().next().is_some();
+        let owner = self.owner(name, has_token)?;
+        // A restore brings the node of a removed board back, together with its policy.
+        let is_remnant = board.record.state == State::Removed && board.policy.is_some();
+        Ok(!has_token && (owner.is_none() || is_remnant || self.nodes.is_stray(name)))
+    }
+
+    /// Checks that this can be done to the board.
+    pub fn check(&self, board: &Board, intent: Intent) -> Result<(), Error> {
+        let record = &board.record;
+        let name = record.name.clone();
+        let is_free = self.is_free(board)?;
+        match intent {
+            _ if board.standing == Standing::Conflict => Err(Error::Conflict(name)),
+            Intent::Add if is_free || record.state == State::Adding && record.valid_token().is_some() => Ok(()),
+            _ if is_free && record.state == State::Removed => Err(Error::Removed(name)),
+            _ if is_free => Err(Error::NoBoard(name)),
+            Intent::Replace => self.check_not_live(board),
+            Intent::ReplaceLive => Ok(()),
+            _ if board.standing == Standing::Lost => Err(Error::Lost(name)),
+            Intent::Add => Err(Error::NameInUse(name)),
+            _ if record.valid_token().is_none() => Err(Error::NoToken(name)),
+            Intent::Set | Intent::Rotate => Ok(()),
+        }
+    }
+
+    /// Checks that the board takes settings over the air, as far as it has said, and that it will with its record's.
+    pub fn check_air(&self, record: &Record) -> Result<(), Error> {
+        let name = &record.name;
+        let has_registered = !self.nodes.is_new(name) && self.nodes.meta(name, UNREGISTERED).is_none();
+        let lacks_key = record.current_settings().is_some_and(|settings| settings.update_keys.is_empty());
+        if lacks_key || has_registered && self.nodes.meta(name, RELEASE).is_none() {
+            return Err(Error::CableOnly(name.clone()));
+        }
+        Ok(())
+    }
+
+    /// Plans a change that comes with an image. `name` is as the user has spelled it.
+    pub fn plan(
+        &mut self,
+        context: &mut Context<'_>,
+        name: &str,
+        mut board: Board,
+        intent: Intent,
+        edit: &Edit,
+    ) -> Result<Change, Error> {
+        self.check(&board, intent)?;
+        let before = board.record.clone();
+        let secret = self.choose_token(name, &mut board, intent, edit)?;
+        if let Some(image) = &edit.image {
+            self.take_settings(&mut board.record, image)?;
+        }
+        let record = &mut board.record;
+        if intent != Intent::Add && record.current_settings().is_none() && before.is_admitted() {
+            context.complain(&format!(
+                "Warning: the current settings of {name} are not in this cluster directory. It may lose those that this \
+                 command does not name, such as its update keys"
+            ));
+        }
+        let image = self.edit_settings(record, edit, &secret)?;
+        if record.current_settings() != before.current_settings() || record.wifi_password != before.wifi_password {
+            record.revision.settings = Some(record.revision.advance());
+        }
+        self.check_site(&board)?;
+        self.defaults()?.warn_of_servers(context)?;
+        Ok(Change { board, before, intent, secret, image })
+    }
+
+    /// Changes only the site and the rules, of which the board itself need not know.
+    pub fn plan_rights(&mut self, board: &mut Board, edit: &Edit) -> Result<(), Error> {
+        self.defaults()?;
+        self.check(board, Intent::Set)?;
+        let record = &mut board.record;
+        record.site = edit.site.or(record.site.take());
+        if let Some((settings, site)) = record.settings.as_ref().zip(record.site.as_ref()) {
+            site::record(&mut settings.node_meta.clone(), site).map_err(|why| edit.invalid(why))?;
+        }
+        record.allow(edit.needs.clone(), Needs::default(), Needs::default());
+        self.check_site(board)
+    }
+
+    /// Returns the token for the image.
+    fn choose_token(&self, name: &str, board: &mut Board, intent: Intent, edit: &Edit) -> Result<String, Error> {
+        let record = &mut board.record;
+        let token = match intent {
+            Intent::Add => {
+                if record.is_admitted() {
+                    record.check_stays(&edit.site)?;
+                } else {
+                    *record = record.successor(name);
+                }
+                record.revision.hardware = Some(record.revision.advance());
+                board.standing = Standing::Clear;
+                &mut record.token
+            }
+            Intent::Set if record.rotated.is_none() => &mut record.token,
+            // The board may already have the token of a rotation that is under way.
+            Intent::Set | Intent::Rotate => &mut record.rotated,
+            Intent::Replace | Intent::ReplaceLive => {
+                if record.state == State::Absent {
+                    // Without a role, the node's metadata is a mere label.
+                    let site = self.nodes.meta(name, META).map(str::to_ascii_lowercase);
+                    record.site = site.filter(|site| self.roles.contains_key(&role_name(site))).or(record.site.take());
+                }
+                &mut record.spare
+            }
+        };
+        let secret = token.get_or_insert_with(uuid).clone();
+        record.state = if intent == Intent::Add { State::Adding } else { State::Changing };
+        Ok(secret)
+    }
+
+    /// Applies the edit to a record, and returns its image.
+    fn edit_settings(&mut self, record: &mut Record, edit: &Edit, secret: &str) -> Result<Vec<u8>, Error> {
+        let before = record.settings.take().unwrap_or_default();
+        let mut settings = edit.apply(&before)?;
+        if !settings.name.trim().is_empty() && !settings.name.trim().eq_ignore_ascii_case(&record.name) {
+            return Err(edit.invalid(format!("the name is {:?}, but this board is {}", settings.name, record.name)));
+        }
+        settings.name.clone_from(&record.name);
+        self.check_conflicts(&settings).map_err(|why| edit.invalid(why))?;
+        match &edit.wifi_password {
+            Some(password) => record.wifi_password.clone_from(password),
+            None if settings.wifi.is_empty() => record.wifi_password.clear(),
+            None => {}
+        }
+        record.site = edit.site.or(record.site.take());
+
+        let defaults = self.defaults()?;
+        defaults.check(&settings).map_err(|why| edit.invalid(why))?;
+        let (mut whole, keys) = defaults.complete(&settings)?;
+        if let Some(site) = &record.site {
+            site::record(&mut whole.node_meta, site).map_err(|why| edit.invalid(why))?;
+            settings.node_meta.remove(META);
+        }
+        let image = whole.image(Secrets { keys: &keys, token: secret, wifi: &record.wifi_password });
+        let image = image.map_err(|why| edit.invalid(why))?;
+        record.allow(edit.needs.clone(), Needs::of_settings(&before), Needs::of_settings(&settings));
+        record.settings = Some(settings);
+        record.has_outdated_settings = false;
+        Ok(image)
+    }
+
+    /// Refuses to lock out a remote board that runs, because only a visit would bring it back.
+    fn check_not_live(&self, board: &Board) -> Result<(), Error> {
+        let name = &board.record.name;
+        if board.valid_tokens().next().is_none() {
+            return Ok(());
+        }
+        match remote::is_live(&self.access.client, name) {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(Error::StillRuns(name.clone())),
+            Err(error) => {
+                Err(format!("{name} may still run, but its checks cannot be read: {error}. Add -force to go on").into())
+            }
+        }
+    }
+
+    /// Refuses a node ID or an address that another member has.
+    fn check_conflicts(&self, settings: &Input) -> Result<(), String> {
+        let id = settings.node_id.trim();
+        let address = settings.advertised_socket();
+        for other in self.nodes.members.iter().filter(|other| !other.name.eq_ignore_ascii_case(&settings.name)) {
+            if !id.is_empty() && other.tag("id").eq_ignore_ascii_case(id) {
+                return Err(format!("node_id is that of the member {}: remove it, or choose another one", other.name));
+            }
+            if other.is_alive()
+                && address.is_some_and(|own| other.ip() == Some((*own.ip()).into()) && other.port == own.port())
+            {
+                return Err(format!("advertise is the address of the member {}: choose another one", other.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Record {
+    /// Checks that a repeated command names no other site, which would mean another board with the same name.
+    pub fn check_stays(&self, site: &Wanted) -> Result<(), Error> {
+        if site.or(self.site.clone()) == self.site {
+            return Ok(());
+        }
+        Err(Error::OtherSite { name: self.name.clone(), place: self.place() })
+    }
+
+    /// Adds the rules for what the user has `named`, and for what the settings need `now`, but did not need `before`. No rule
+    /// is removed, because the board may roll back to its old settings. None returns that the user has removed by hand.
+    pub(super) fn allow(&mut self, mut named: Needs, before: Needs, now: Needs) {
+        let is_new = self.rules.is_empty() || self.state == State::Adding;
+        if is_new && named.services.is_empty() {
+            named.services.push(policy::STOCK_SERVICE.to_owned());
+        }
+        for (needs, known) in [(named, Needs::default()), (now, before)] {
+            let known = if is_new { Vec::new() } else { known.rules(&self.name) };
+            let mut rules = needs.rules(&self.name);
+            rules.retain(|rule| !known.contains(rule));
+            if !rules.is_empty() {
+                self.rules = policy::extend(&self.rules, &rules);
+            }
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! The files of the records, and their locks.
+//!
+//! ```text
+//! boards.d/.lock               locked while a command writes records
+//! boards.d/oven/board.json
+//! boards.d/oven/.busy          locked while a command delivers settings to this board
+//! revoked-boards               from 0.3.0, with lines `KEY_ID NAME`. Each moves into its record
+//! ```
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File, OpenOptions, TryLockError},
+    io,
+    path::{Path, PathBuf},
+    thread,
+    time::{Duration, Instant},
+};
+
+use agent_base::{os, whole_file};
+use agent_config::load::encoding;
+use serde_json::Value;
+
+use super::{Record, State};
+use crate::cli::{cluster::folder, device::error::Error};
+
+const FORMAT: u32 = 1;
+const REVOKED: &str = "revoked-boards";
+const BUSY: &str = ".busy";
+/// How long a command waits for another one. That only needs some requests for each board.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+const LOCK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The records of a cluster directory.
+pub struct Store {
+    cluster: PathBuf,
+    /// The key IDs in [`REVOKED`], by the boards' names in lower case.
+    revoked: BTreeMap<String, BTreeSet<String>>,
+    lock: Option<File>,
+}
+
+/// Keeps other commands from changing one board, until it is dropped.
+pub struct Reservation {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl Store {
+    /// Opens the directory for reading.
+    pub fn open(cluster: &Path) -> Result<Self, Error> {
+        let mut revoked: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        let text = read_text(&cluster.join(REVOKED))?.unwrap_or_default();
+        for (id, name) in text.lines().filter_map(|line| line.split_once(' ')) {
+            revoked.entry(name.to_ascii_lowercase()).or_default().insert(id.to_owned());
+        }
+        Ok(Store { cluster: cluster.to_owned(), revoked, lock: None })
+    }
+
+    /// Opens the directory for writing, once no other command writes.
+    pub fn lock(cluster: &Path) -> Result<Self, Error> {
+        let lock = lock(&folder::boards(cluster).join(".lock"))?;
+        Ok(Store { lock: Some(lock), ..Store::open(cluster)? })
+    }
+
+    /// Exchanges the lock of the directory for one of a single board.
+    pub fn reserve(&mut self, name: &str) -> Result<Reservation, Error> {
+        let path = folder::board(&self.cluster, name).join(BUSY);
+        let reservation = Reservation { _lock: lock(&path)?, path };
+        self.lock = None;
+        Ok(reservation)
+    }
+
+    /// Returns the names of all boards that the directory knows, in lower case.
+    pub fn names(&self) -> Result<BTreeSet<String>, Error> {
+        let path = folder::boards(&self.cluster);
+        let mut names: BTreeSet<String> = self.revoked.keys().cloned().collect();
+        if path.exists() {
+            for entry in fs::read_dir(&path).map_err(Error::file("reading", &path))? {
+                let entry = entry.map_err(Error::file("reading", &path))?;
+                if entry.path().is_dir() {
+                    names.extend(entry.file_name().to_str().and_then(folder::board_name));
+                }
+            }
+        }
+        Ok(names)
+    }
+
+    /// Returns the path of a board's record.
+    pub fn path(&self, name: &str) -> PathBuf {
+        folder::board(&self.cluster, name).join("board.json")
+    }
+
+    /// Returns the record of a board. Without a file, its state is [`State::Absent`].
+    pub fn read(&self, name: &str) -> Result<Record, Error> {
+        let path = self.path(name);
+        if self.lock.is_some() && is_locked(&path.with_file_name(BUSY)) {
+            return Err(Error::Busy(name.to_owned()));
+        }
+        let mut record = match read_text(&path)? {
+            Some(text) => parse(&path, &text)?,
+            None => Record { format: FORMAT, name: name.to_owned(), ..Record::default() },
+        };
+        if !record.name.eq_ignore_ascii_case(name) {
+            return Err(Error::invalid(path.display(), format!("it is the record of {}", record.name)));
+        }
+        record.revoked.extend(self.revoked.get(&name.to_ascii_lowercase()).into_iter().flatten().cloned());
+        Ok(record)
+    }
+
+    /// Writes a record durably. One that says nothing takes the board's directory with it.
+    pub(super) fn write(&mut self, record: &Record) -> Result<(), Error> {
+        debug_assert!(self.lock.is_some());
+        let path = self.path(&record.name);
+        if record.state == State::Absent && record.revoked.is_empty() {
+            delete(&path)?;
+            // The directory stays if it has other files.
+            let _ = fs::remove_dir(folder::board(&self.cluster, &record.name));
+            return Ok(());
+        }
+        create_parent(&path)?;
+        let text = serde_json::to_string_pretty(record).expect("the keys of its maps are text") + "\n";
+        write(&path, &text)?;
+        if self.revoked.remove(&record.name.to_ascii_lowercase()).is_none() {
+            return Ok(());
+        }
+        let path = self.cluster.join(REVOKED);
+        let lines = self.revoked.iter().flat_map(|(name, ids)| ids.iter().map(move |id| format!("{id} {name}\n")));
+        if self.revoked.is_empty() { delete(&path) } else { write(&path, &lines.collect::<String>()) }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        // A file that stays has no effect without its lock.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// Deletes a file, if it exists.
+pub fn delete(path: &Path) -> Result<(), Error> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        deleted => deleted.map_err(Error::file("deleting", path)),
+    }
+}
+
+fn parse(path: &Path, text: &str) -> Result<Record, Error> {
+    // The parser's message could quote a secret.
+    let damaged = |error: serde_json::Error| {
+        Error::invalid(path.display(), format!("line {} is damaged. Take the file from a backup", error.line()))
+    };
+    if serde_json::from_str::<Value>(text).map_err(damaged)?["format"].as_u64() > Some(FORMAT.into()) {
+        return Err(Error::invalid(path.display(), "a later version of Lictor has written it: use that version"));
+    }
+    serde_json::from_str(text).map_err(damaged)
+}
+
+fn read_text(path: &Path) -> Result<Option<String>, Error> {
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(Error::file("reading", path))?,
+    };
+    Ok(Some(encoding::decode(&bytes).map_err(|why| Error::invalid(path.display(), why))?.to_string()))
+}
+
+/// Under `sudo`, the file gets the owner of its directory.
+fn write(path: &Path, text: &str) -> Result<(), Error> {
+    whole_file::write(path, text.as_bytes())
+        .and_then(|()| os::inherit_owner(path))
+        .map_err(Error::file("writing", path))
+}
+
+fn create_parent(file: &Path) -> Result<(), Error> {
+    let Some(folder) = file.parent().filter(|folder| !folder.is_dir()) else { return Ok(()) };
+    os::create_private_dir(folder)
+        .and_then(|()| whole_file::sync_directory(folder.parent().unwrap_or(folder)))
+        .map_err(Error::file("creating", folder))
+}
+
+fn lock(path: &Path) -> Result<File, Error> {
+    create_parent(path)?;
+    let failed = Error::file("locking", path);
+    let file = os::open_private(OpenOptions::new().write(true).create(true), path).map_err(&failed)?;
+    os::inherit_owner(path).map_err(&failed)?;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::Error(error)) => return Err(failed(error)),
+            Err(TryLockError::WouldBlock) if Instant::now() >= deadline => {
+                return Err(Error::Busy("the boards".to_owned()));
+            }
+            Err(TryLockError::WouldBlock) => thread::sleep(LOCK_INTERVAL),
+        }
+    }
+}
+
+fn is_locked(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As version 0.3.0 stores it for the secret `secret`. Never change this text.
+    const STORED: &str = "8ae524dfaa99c62929d36823d1288b48 Pump 1\n";
+
+    #[test]
+    fn revocations_of_0_3_move_into_their_records() {
+        let cluster = tempfile::tempdir().unwrap();
+        fs::write(cluster.path().join(REVOKED), STORED).unwrap();
+        let mut store = Store::lock(cluster.path()).unwrap();
+        store.write(&store.read("pump 1").unwrap()).unwrap();
+        assert!(!cluster.path().join(REVOKED).exists());
+        let store = Store::open(cluster.path()).unwrap();
+        assert_eq!(store.names().unwrap(), ["pump 1".to_owned()].into());
+        let record = store.read("PUMP 1").unwrap();
+        assert!(record.is_revoked("secret") && !record.is_revoked("other"));
+    }
+
+    #[test]
+    fn format_1_is_read_and_a_later_one_is_refused() {
+        let fixture = include_str!("fixtures/board-1.json");
+        let record = parse(Path::new("board.json"), fixture).unwrap();
+        assert_eq!(record.site.as_deref(), Some("acme"));
+        assert_eq!(record.secrets().count(), 2);
+        assert_eq!(record.settings.unwrap().wifi, "barn");
+        let later = parse(Path::new("board.json"), &fixture.replace("\"format\": 1", "\"format\": 2"));
+        assert!(later.err().unwrap().to_string().contains("later version"));
+    }
+
+    #[test]
+    fn a_reserved_board_blocks_no_other() {
+        let cluster = tempfile::tempdir().unwrap();
+        let reservation = Store::lock(cluster.path()).unwrap().reserve("oven").unwrap();
+        let other = Store::lock(cluster.path()).unwrap();
+        assert!(matches!(other.read("Oven"), Err(Error::Busy(_))));
+        assert!(other.read("pump").is_ok());
+        drop(reservation);
+        assert!(other.read("oven").is_ok());
+    }
+}
