@@ -183,7 +183,10 @@ impl Request<'_> {
         let flashed = registry.during(&mut change, || {
             hardware.flash(context, &path, cable.writes_firmware, interrupt)?;
             // New hardware can only join after the commit has freed the node.
-            Ok(if self.intent.is_replacement() { None } else { Some(start(context)) })
+            if self.intent.is_replacement() {
+                return emulator.stop().map(|_| None);
+            }
+            Ok(Some(start(context)))
         })?;
         let joined = match flashed {
             Err(cause) | Ok(Some(Err(cause))) if self.intent == Intent::Add => {

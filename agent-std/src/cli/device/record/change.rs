@@ -13,7 +13,7 @@ use super::{
 };
 use crate::cli::{
     context::Context,
-    device::{cluster::remote, error::Error, image::site::Wanted},
+    device::{cable::emulated::Emulator, cluster::remote, error::Error, image::site::Wanted},
 };
 
 /// What the user wants to do to a board.
@@ -99,7 +99,9 @@ impl Registry {
                 "Warning: no old token of {name} was found. If it has one that was made by hand, delete that yourself"
             ));
         }
-        if may_run {
+        let is_emulated =
+            self.access.directory.as_deref().is_some_and(|cluster| Emulator::new(cluster, &name).exists());
+        if may_run && !is_emulated {
             context.complain(&format!(
                 "Warning: the old {name} may still run. Switch it off, because the new one has its name"
             ));
