@@ -127,7 +127,7 @@ fn a_failure_leaves_nothing(cluster: &SecureCluster) -> Result<()> {
     };
     let before = counts()?;
     refuses(each("name,node_id\nnorth,\nsouth,7\n"), "line 3")?;
-    refuses(each("name\nnorth\noven\n"), "line 3: the name oven is in use")?;
+    refuses(each("name\nnorth\noven\n"), "line 3: The name oven is in use")?;
     fs::create_dir_all(cluster.path("boards/south.img"))?;
     refuses(each("name\nnorth\nsouth\n"), "Error writing boards/south.img")?;
     wait::check(counts()? == before && !cluster.path("boards/north.img").exists(), || "something is left".into())?;
@@ -182,7 +182,10 @@ fn a_board_keeps_its_site(cluster: &SecureCluster) -> Result<()> {
     let has = |flags: &[&str], site: &[&str]| has_sites(cluster, &cluster.provision("pump", flags)?, site);
     refuses(cluster.provision("pump", &["-site="]), "one DNS label")?;
     refuses(cluster.provision("pump", &["-site=acme", "-node-meta=site:other"]), "but the board's site is acme")?;
-    refuses(cluster.run(&["device", "provision", "-site=acme", "-out=x.img", "oven.json"]), "-site needs -cluster")?;
+    refuses(
+        cluster.run(&["device", "provision", "-cluster=", "-site=acme", "-out=x.img", "oven.json"]),
+        "-site needs -cluster",
+    )?;
     has(&["-remote", "-site=Acme"], &["acme"])?;
     let node = cluster.get("/v1/catalog/node/pump")?;
     wait::check(node["Node"]["Meta"]["site"] == "acme", || node.to_string())?;
@@ -214,10 +217,12 @@ fn a_table_has_sites(cluster: &SecureCluster) -> Result<()> {
         fs::write(cluster.path("sites.csv"), table)?;
         cluster.run(&["device", "provision", "-cluster=cluster", "-remote", "-each=sites.csv", "-out=sites"])
     };
-    says(each("name,site\nleft,Main Street 5\n"), "the column site is ignored")?;
+    refuses(each("name,site\nleft,Main Street 5\n"), "give it another name")?;
     refuses(each("name,site\nleft,Main Street 5\nright,acme\n"), "line 2: the site \"Main Street 5\"")?;
     says(each("name,Site\nleft,\nright,acme\n"), "left has no site")?;
-    each("name,site\nleft,other\nright,\n")?;
+    refuses(each("name,site\nright,other\n"), "in use by a board at the site acme")?;
+    cluster.run(&["device", "set", "left", "-site=other"])?;
+    each("name,site,address\nleft,other,10.0.0.7/24\nright,,10.0.0.7/24\n")?;
     has_sites(cluster, &fs::read(cluster.path("sites/left.img"))?, &["other"])?;
     has_sites(cluster, &fs::read(cluster.path("sites/right.img"))?, &["acme"])
 }

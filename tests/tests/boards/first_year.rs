@@ -151,7 +151,7 @@ fn new_address(home: &mut Household) -> Result<()> {
     home.outage()?;
     home.pi.fails("sudo lictor setup", "…sudo lictor setup -bind=10.0.0.7…")?;
     home.follow("docs/single-server.md", Some("Move to a new address"))?;
-    home.pi.run(&ADD_PUMP.replace("-remote", "-remote -keep-token"))?;
+    home.pi.run("lictor device set pump")?;
     home.pi.shows("dig +short @127.0.0.1 -p 8600 server-1.node.consul", "10.0.0.7")?;
     home.pi.shows("lictor operator raft list-peers", "server-1 … 10.0.0.7:8300 leader…")?;
     home.pi.prints("lictor kv get colour", "blue")?;

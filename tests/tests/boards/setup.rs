@@ -289,8 +289,8 @@ fn a_server_waits_for_its_address_and_moves_to_that_of_a_virtual_machine() {
         ShowsInstead("server-1", "lictor status", "its address 10.0.0.1 is gone, and the machine has 10.0.2.15"),
         run("fails 'lictor setup -bind=10.0.2.15' lictor setup"),
         run("lictor setup -bind=10.0.2.15 >said && grep 'need new settings: oven' said"),
-        run("fails 'with -keep-token' lictor device setup Oven"),
-        run("lictor device setup -board=emulated -keep-token oven && test $(lictor kv get colour) = blue"),
+        run("fails 'device set oven' lictor device start Oven"),
+        run("lictor device set oven && test $(lictor kv get colour) = blue"),
         ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 server-1.node.consul", "10.0.2.15"),
         ShowsInstead("server-1", "lictor operator raft list-peers", "10.0.2.15:8300"),
         run("lictor cluster create -server=10.0.2.15 && grep 'bootstrap_expect = 1' $OWN/cluster/server-1/agent.hcl"),
@@ -306,7 +306,7 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         run("fails 'cannot be a DNS name' lictor device setup -board=emulated ../x"),
         run("fails 'Choose one of: emulated, esp32-c3' lictor device setup -board=esp32 lost"),
         run("fails 'only for boards with Wi-Fi' lictor device setup -board=emulated -wifi=home lost"),
-        run("fails 'has no effect on oven' lictor device setup -node-meta=room:attic oven"),
+        run("fails '`device set oven` changes' lictor device setup -node-meta=room:attic oven"),
         run("cp /usr/local/share/lictor/firmware/mps2-an386.elf $OWN/other.elf"),
         run("fails 'with other firmware' lictor device setup -firmware=$OWN/other.elf oven"),
         // Its token lacks the firmware's service.
@@ -316,16 +316,16 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         ShowsInstead("server-1", NOTHING_IS_LEFT, ""),
         run(format!("{START_TO_ADD}\nkill -KILL $job\n! wait $job").leak()),
         run("lictor device setup -board=emulated lost && lictor device remove lost"),
+        run(
+            "lictor device show lost | grep removed && rm $OWN/cluster/boards.d/lost/board.json && rmdir $OWN/cluster/boards.d/lost",
+        ),
         ShowsInstead("server-1", NOTHING_IS_LEFT, ""),
         run("lictor device setup -board=emulated -keep-token -node-meta=room=attic pump"),
         ShowsInstead("server-1", "lictor catalog nodes -node-meta=room:attic", "pump"),
-        // The image has the only copy of a token that nobody has revoked.
-        run(
-            "cp $OWN/cluster/boards.d/far/settings.img far.img && lictor acl token delete -id=$(lictor acl token list | \
-             awk '/^AccessorID/ { id = $2 } /^Description: *board far$/ { print id }')",
-        ),
-        run("lictor device setup -board=emulated -remote -replace far"),
-        run("cmp far.img $OWN/cluster/boards.d/far/settings.img.*.old"),
+        run("lictor device rotate pump | grep 'Deleted the old token' && lictor device show pump | grep room=attic"),
+        run("lictor device set pump -unset=node_meta.room && ! lictor catalog nodes -node-meta=room:attic | grep pump"),
+        run("fails 'still sends heartbeats' lictor device replace far"),
+        run("lictor device replace far -force && ! lictor members | grep far"),
     ]);
 }
 
@@ -340,7 +340,7 @@ fn an_emulated_board_stays_the_same_when_its_firmware_moves() {
         run("fails 'Error in /etc/passwd' lictor device setup -firmware=/etc/passwd oven"),
         // A wrong choice can be corrected, and the right one repeated.
         run("cp $OWN/moved.elf $OWN/wrong.elf && lictor device setup -firmware=$OWN/wrong.elf oven"),
-        run("fails 'use -stop first' lictor device setup -firmware=$OWN/moved.elf oven"),
+        run("fails '`device stop` first' lictor device setup -firmware=$OWN/moved.elf oven"),
         run("lictor device setup -stop oven && lictor device setup -firmware=$OWN/moved.elf oven"),
         run("rm $OWN/wrong.elf && lictor device setup -firmware=$OWN/moved.elf oven"),
         run("cmp before.img $OWN/cluster/boards.d/oven/settings.img && ! lictor members | grep oven"),
@@ -378,5 +378,15 @@ fn a_real_board_is_flashed_by_its_tool() {
         ),
         run("grep 'twelve hens' flashed"),
         run(NOTHING_IS_LEFT),
+        // New settings leave the firmware alone, which may come from an OTA update.
+        run("cp firmware.elf /usr/local/share/lictor/firmware/nucleo-h743zi.elf"),
+        run(
+            "(cd /usr/local/share/lictor/firmware && sha256sum *.elf > SHA256SUMS) && lictor device provision oven -out=oven.img",
+        ),
+        run("fails '-cable' lictor device set oven -node-meta=room:attic"),
+        run(
+            "fails 'has not joined' lictor device set oven -node-meta=room:attic -board=nucleo-h743zi -timeout=1s >said",
+        ),
+        run("grep attic flashed && ! grep elf said"),
     ]);
 }

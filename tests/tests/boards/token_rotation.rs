@@ -102,6 +102,12 @@ fn both_tokens_hold_until_the_board_has_confirmed_the_new_one() -> Result<()> {
     board.power_off()?;
     board.power_on()?;
     site.says("reset", |reset| reset == "power-on")?;
-    assert_ne!(site.provision(&["-rotate"])?, new, "the rotation is over");
+
+    // One command does the same, and another changes a single setting.
+    let key = format!("-key={}", site.owner.key().display());
+    site.cluster.run(&["device", "rotate", NAME, &key, "-watch=5s"])?;
+    assert_eq!(site.valid([&old, &new]), [false, false]);
+    site.cluster.run(&["device", "set", NAME, "-node-meta=room:attic", &key, "-watch=5s"])?;
+    site.says("room", |room| room == "attic")?;
     Ok(())
 }

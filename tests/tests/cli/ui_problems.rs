@@ -100,7 +100,7 @@ fn cannot_register(server: Program, browser: &Browser) -> Result<()> {
     board.call(&["tags", "-set=role=node", "-set=dc=dc1", "-set=build=1.8.7", "-set=sync=no-token"])?;
     board.call(&["join", &server.gossip().to_string()])?;
 
-    let advice = format!("serf-3: {REASON}. Provision it");
+    let advice = format!("serf-3: {REASON}. `lictor device replace`");
     let status = prints(&client, &["status"], &[&advice, "1 warning, 2 passing", "registration  warning  serf-3"])?;
     wait::check(status.matches(&advice).count() == 1 && !status.contains("No check fails"), || status.clone())?;
     prints(&client, &["status", "-format=json"], &[r#""Kind": "registration""#, REASON])?;

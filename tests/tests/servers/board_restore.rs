@@ -1,6 +1,6 @@
-//! After a restore, boards come back from their images, and those that were locked out on purpose do not.
+//! After a restore, boards come back from their records or images, and those that were locked out on purpose do not.
 
-use std::{fs, net::SocketAddr, time::Duration};
+use std::{fs, net::SocketAddr, process::Command, time::Duration};
 
 use agent_embedded::provision::Settings;
 use agent_tests::{
@@ -12,7 +12,7 @@ use agent_tests::{
     wait,
 };
 
-struct Fleet(SecureCluster);
+pub struct Fleet(pub SecureCluster);
 
 impl Fleet {
     fn start() -> Result<Self> {
@@ -22,23 +22,23 @@ impl Fleet {
     }
 
     /// Runs a command of `device`. `words` have no spaces.
-    fn device(&self, command: &str, words: &str) -> Result<String> {
+    pub fn device(&self, command: &str, words: &str) -> Result<String> {
         self.0.run(
             &["device", command, "-cluster=cluster"].into_iter().chain(words.split_whitespace()).collect::<Vec<_>>(),
         )
     }
 
     /// Returns the token of a remote board whose image is in `boards`.
-    fn provision(&self, name: &str, flags: &str) -> Result<String> {
+    pub fn provision(&self, name: &str, flags: &str) -> Result<String> {
         self.device("provision", &format!("-remote -out=boards/{name}.img {flags} {name}"))?;
         self.token_in(&format!("boards/{name}.img"))
     }
 
-    fn token_in(&self, path: &str) -> Result<String> {
+    pub fn token_in(&self, path: &str) -> Result<String> {
         Ok(Settings::decode(&fs::read(self.0.path(path))?)?.token.to_owned())
     }
 
-    fn snapshot(&self, verb: &str) -> Result<()> {
+    pub fn snapshot(&self, verb: &str) -> Result<()> {
         self.0.manage(&["snapshot", verb, "old.snap"]).map(drop)
     }
 
@@ -46,13 +46,13 @@ impl Fleet {
         Channel::open(SocketAddr::new(self.0.network.address(1), self.0.network.ports.server), token)
     }
 
-    fn beat(&self, name: &str, token: &str) -> Result<()> {
+    pub fn beat(&self, name: &str, token: &str) -> Result<()> {
         let id = format!("00000000-0000-4000-8000-{:012x}", name.bytes().map(u64::from).sum::<u64>());
         self.connect(token)?.call(HEARTBEAT, &channel::heartbeat(name, &id, [192, 168, 1, 10].into(), 30))??;
         Ok(())
     }
 
-    fn roles(&self, token: &str) -> Result<Vec<String>> {
+    pub fn roles(&self, token: &str) -> Result<Vec<String>> {
         let own = self.0.servers[0].request("GET", "/v1/acl/token/self", token, "")?;
         Ok(list(&own["Roles"]).iter().map(|role| text(role, "Name").to_owned()).collect())
     }
@@ -62,8 +62,14 @@ impl Fleet {
         self.0.request("DELETE", &format!("/v1/acl/token/{}", text(&own, "AccessorID")), "").map(drop)
     }
 
-    fn policy(&self, name: &str) -> Result<String> {
+    pub fn policy(&self, name: &str) -> Result<String> {
         self.0.manage(&["acl", "policy", "read", &format!("-name=lictor-board-{name}")])
+    }
+
+    /// Leaves only the images, as a version before 0.4 does.
+    fn forget_records(&self) -> Result<()> {
+        fs::remove_dir_all(self.0.path("cluster/boards.d"))?;
+        self.0.request("DELETE", "/v1/kv/lictor/boards/?recurse", "").map(drop)
     }
 
     fn copies(&self) -> Result<Vec<String>> {
@@ -73,13 +79,13 @@ impl Fleet {
 }
 
 #[track_caller]
-fn says(output: Result<String>, wanted: &str) {
+pub fn says(output: Result<String>, wanted: &str) {
     let output = output.unwrap();
     assert!(output.contains(wanted), "{wanted:?} is not in {output:?}");
 }
 
 #[track_caller]
-fn refuses(output: Result<String>, why: &str) {
+pub fn refuses(output: Result<String>, why: &str) {
     says(Ok(output.unwrap_err().to_string()), why);
 }
 
@@ -87,8 +93,6 @@ fn refuses(output: Result<String>, why: &str) {
 fn one_command_brings_back_all_boards_that_are_wanted() -> Result<()> {
     let fleet = Fleet::start()?;
     let sold = fleet.provision("sold", "")?;
-    // The web UI knows no cluster directory, so only the snapshot remembers this.
-    fleet.0.request("PUT", "/v1/operator/board/remove/sold", "")?;
     let stolen = fleet.provision("stolen", "")?;
     let broken = fleet.provision("spare", "-site=acme")?;
     let moved = fleet.provision("moved", "-site=acme")?;
@@ -96,9 +100,7 @@ fn one_command_brings_back_all_boards_that_are_wanted() -> Result<()> {
 
     let pump = fleet.provision("pump", "-site=acme")?;
     let full = fleet.provision("full", "-site=acme -node-meta=a:1 -node-meta=b:2 -node-meta=c:3 -node-meta=d:4")?;
-    fs::create_dir_all(fleet.0.path("cluster/boards.d/oven"))?;
-    fleet.device("provision", "-remote -out=cluster/boards.d/oven/settings.img oven")?;
-    let oven = fleet.token_in("cluster/boards.d/oven/settings.img")?;
+    fleet.0.request("PUT", "/v1/operator/board/remove/sold", "")?;
     let spare = fleet.provision("spare", "-replace")?;
     let brief = fleet.provision("brief", "")?;
     fleet.provision("moved", "-keep-token -site=other")?;
@@ -108,7 +110,7 @@ fn one_command_brings_back_all_boards_that_are_wanted() -> Result<()> {
     fleet.snapshot("restore")?;
 
     wait::until("the count of refused boards", SETTLE_TIMEOUT, || {
-        for token in [&pump, &oven, &spare, &sold] {
+        for token in [&pump, &full, &spare, &sold] {
             assert!(fleet.connect(token).is_err());
         }
         let status = fleet.0.manage(&["status"])?;
@@ -119,21 +121,17 @@ fn one_command_brings_back_all_boards_that_are_wanted() -> Result<()> {
     refuses(fleet.device("restore", "-dry-run boards"), "damaged.img");
     assert!(fleet.connect(&pump).is_err());
 
-    let errors = fleet.device("restore", "boards cluster/boards.d").unwrap_err().to_string();
-    for wanted in ["damaged.img", "token of stolen is valid again", "site of full", "moved is bound to acme"] {
-        assert!(errors.contains(wanted), "{errors}");
-    }
-    for (name, token) in [("pump", &pump), ("oven", &oven), ("spare", &spare)] {
+    refuses(fleet.device("restore", ""), "lictor device restore full pump spare");
+    assert!(fleet.connect(&pump).is_err());
+    says(fleet.device("restore", "pump"), "Restored pump, at the site acme");
+    refuses(fleet.device("restore", "boards"), "damaged.img");
+    for (name, token) in [("pump", &pump), ("full", &full), ("spare", &spare)] {
         fleet.beat(name, token)?;
     }
-    for token in [&sold, &brief, &broken, &full] {
+    for token in [&sold, &brief, &broken, &stolen] {
         assert!(fleet.roles(token).is_err());
     }
     fs::remove_file(fleet.0.path("boards/damaged.img"))?;
-    fleet.device("remove", "stolen")?;
-    assert!(fleet.roles(&stolen).is_err());
-    fleet.device("restore", "-force boards/moved.img")?;
-    says(fleet.device("restore", "-site=acme boards"), "restored: 1, already known: 3. Images skipped: 3");
     for token in [&pump, &spare, &full] {
         assert_eq!(fleet.roles(token)?, ["lictor-board", "lictor-site-acme"]);
     }
@@ -147,7 +145,9 @@ fn one_command_brings_back_all_boards_that_are_wanted() -> Result<()> {
     fleet.device("restore", "-force boards/brief.img")?;
     fleet.beat("brief", &brief)?;
     says(fleet.device("restore", "boards"), "restored: 0, already known: 5. Images skipped: 2");
-    Ok(())
+    refuses(fleet.device("restore", "sold"), "sold was removed");
+    fleet.device("restore", "sold -force")?;
+    fleet.beat("sold", &sold)
 }
 
 #[test]
@@ -157,7 +157,8 @@ fn provisioning_neither_overwrites_the_only_token_nor_locks_out_a_live_board() -
     let pump = fleet.provision("pump", "-site=acme")?;
     let gate = fleet.provision("gate", "")?;
     fleet.snapshot("restore")?;
-    refuses(fleet.provision("pump", ""), "the only copy");
+    fleet.forget_records()?;
+    refuses(fleet.provision("pump", ""), "has lost the token of pump");
     assert_eq!(fleet.provision("pump", "-keep-token")?, pump);
     assert_eq!(fleet.roles(&pump)?, ["lictor-board", "lictor-site-acme"]);
     assert_eq!(fleet.copies()?, [""; 0]);
@@ -198,12 +199,13 @@ fn a_restore_admits_every_token_that_a_board_may_have() -> Result<()> {
     let new_early = fleet.provision("early", &format!("{key} -rotate"))?;
     let new_late = fleet.provision("late", &format!("{key} -rotate"))?;
     let gate = fleet.provision("gate", "-service=door")?;
-    says(fleet.device("provision", "-remote -out=boards/gate.img oven"), "Kept the previous image");
+    fleet.device("provision", "-remote -out=boards/gate.img oven")?;
+    assert_eq!(fleet.copies()?, [""; 0]);
     fleet.snapshot("restore")?;
 
-    refuses(fleet.provision("late", "-keep-token"), "`device restore` brings the board back");
+    refuses(fleet.device("set", "late -no-site"), "run `device restore late`");
     refuses(fleet.device("restore", "cluster/server-1"), "There is no image");
-    says(fleet.device("restore", "boards"), "may register the service thermo");
+    says(fleet.device("restore", "early late gate"), "restored: 3");
     for (name, token) in
         [("early", &early), ("early", &new_early), ("late", &late), ("late", &new_late), ("gate", &gate)]
     {
@@ -211,11 +213,7 @@ fn a_restore_admits_every_token_that_a_board_may_have() -> Result<()> {
     }
     assert_eq!(fleet.roles(&late)?, ["lictor-board", "lictor-site-acme"]);
     assert_eq!(fleet.provision("late", &format!("{key} -rotate"))?, new_late);
-
-    let again = format!("-service=door {}", fleet.copies()?.remove(0));
-    says(fleet.device("restore", &again), "restored: 1, already known: 0");
     says(fleet.policy("gate"), "service \"door\"");
-    says(fleet.device("restore", &again), "restored: 0, already known: 1");
     Ok(())
 }
 
@@ -223,7 +221,16 @@ fn a_restore_admits_every_token_that_a_board_may_have() -> Result<()> {
 fn a_token_that_no_restore_has_lost_stays_deleted() -> Result<()> {
     let fleet = Fleet::start()?;
     let pump = fleet.provision("pump", "")?;
+    fleet.snapshot("save")?;
     fleet.delete_token(&pump)?;
+    refuses(fleet.device("restore", "pump"), "was deleted");
+    fleet.snapshot("restore")?;
+    assert!(fleet.roles(&pump).is_err());
+
+    let fleet = Fleet::start()?;
+    let pump = fleet.provision("pump", "")?;
+    fleet.delete_token(&pump)?;
+    fleet.forget_records()?;
     for why in ["reports no restore", "its policy is still there"] {
         refuses(fleet.provision("pump", "-keep-token"), why);
         refuses(fleet.device("restore", "boards"), why);
@@ -246,7 +253,8 @@ fn a_label_never_becomes_a_site() -> Result<()> {
     fleet.provision("freed", "-keep-token -no-site")?;
     fleet.snapshot("restore")?;
 
-    says(fleet.device("restore", "-service=door boards"), "freed stays bound to the site acme");
+    fleet.forget_records()?;
+    says(fleet.device("restore", "-service=door boards"), "restored: 1");
     assert!(!fleet.policy("early")?.contains("door"));
     says(fleet.device("provision", "-remote -out=boards/early.img early"), "early has no site, so it sees all sites");
     for token in [&early, &late] {
@@ -254,6 +262,53 @@ fn a_label_never_becomes_a_site() -> Result<()> {
     }
     says(fleet.device("provision", "-remote -node-meta=Site:acme -out=oven.img oven"), "binds no token to a site");
     refuses(fleet.device("provision", "-remote -node-meta=site:@acme -out=lamp.img lamp"), "may not begin with @");
+    Ok(())
+}
+
+#[test]
+fn an_outdated_copy_of_the_directory_undoes_nothing() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let first = fleet.provision("pump", "-site=acme")?;
+    assert!(Command::new("cp").args(["-a", "cluster", "copy"]).current_dir(fleet.0.path("")).status()?.success());
+    fleet.device("set", "pump -no-site")?;
+    fleet.device("set", "pump -cluster=copy -out=pump.img")?;
+    assert_eq!(fleet.roles(&first)?, ["lictor-board"]);
+
+    fleet.device("replace", "pump -wifi=barn -site=bolt -out=pump.img")?;
+    let second = fleet.token_in("pump.img")?;
+    says(fleet.device("restore", "pump -cluster=copy"), "restored: 0");
+    refuses(fleet.device("set", "pump -cluster=copy -out=pump.img"), "not in this cluster directory");
+    assert!(fleet.roles(&first).is_err());
+
+    fleet.snapshot("save")?;
+    fleet.device("set", "pump -cluster=copy -site=acme")?;
+    // The first directory does not learn of that.
+    fs::rename(fleet.0.path("cluster/boards.d"), fleet.0.path("away"))?;
+    fleet.snapshot("restore")?;
+    fs::rename(fleet.0.path("away"), fleet.0.path("cluster/boards.d"))?;
+    fleet.device("set", "pump -site=third")?;
+    refuses(fleet.device("restore", "-cluster=copy"), "another copy of the cluster directory");
+    assert_eq!(fleet.roles(&second)?, ["lictor-board", "lictor-site-third"]);
+    fleet.device("restore", "pump -force -cluster=copy")?;
+    says(fleet.device("show", "pump"), "acme");
+    Ok(())
+}
+
+#[test]
+fn commands_at_once_lose_no_change_and_a_damaged_record_saves_no_token() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let pump = fleet.provision("pump", "")?;
+    let flags = ["-service=door", "-service=bell", "-site=acme", "-wifi=barn -out=a.img", "-heartbeat=2m -out=b.img"];
+    let start = |flags: &str| fleet.0.command(&["device", "set", "pump"]).unwrap().args(flags.split(' ')).spawn();
+    for command in flags.map(start) {
+        assert!(command?.wait()?.success());
+    }
+    for value in ["door", "bell", "acme", "barn", "2m", "its token is valid"] {
+        says(fleet.device("show", "pump"), value);
+    }
+    fs::write(fleet.0.path("cluster/boards.d/pump/board.json"), "{")?;
+    says(fleet.device("remove", "pump"), "line 1 is damaged");
+    assert!(fleet.roles(&pump).is_err());
     Ok(())
 }
 

@@ -90,7 +90,7 @@ fn available_disks() -> Disks {
     Disks::Own
 }
 
-fn given_seeds() -> Option<Vec<u64>> {
+pub(crate) fn given_seeds() -> Option<Vec<u64>> {
     let given = std::env::var("LICTOR_SEEDS").ok()?;
     let number = |text: &str| text.parse::<u64>().expect("LICTOR_SEEDS is like 3,7 or 10..20");
     Some(match given.split_once("..") {

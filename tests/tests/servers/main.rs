@@ -7,6 +7,7 @@
 mod acls;
 mod alerts;
 mod answers;
+mod board_histories;
 mod board_restore;
 mod current_client;
 mod current_consul;
@@ -29,6 +30,8 @@ mod strangers;
 mod subscribe;
 #[cfg(feature = "long")]
 mod upgrade;
+#[cfg(feature = "long")]
+mod upgrade_boards;
 #[cfg(feature = "long")]
 mod upgrade_site;
 #[cfg(feature = "long")]

@@ -68,6 +68,7 @@ pub const MODULES: &[Module] = &[
     module("acls", Servers, 50),
     module("alerts", Servers, 60),
     module("answers", Servers, 35),
+    module("board_histories", Servers, 25),
     module("board_restore", Servers, 25),
     // Its emulator needs minutes of processor time.
     Module { name: "boot_loader", area: Boards, seconds: 200, alone: false, long: true },
@@ -119,6 +120,7 @@ pub const MODULES: &[Module] = &[
     module("subscribe", Servers, 25),
     // It builds an earlier release.
     Module { name: "upgrade", area: Servers, seconds: 600, alone: false, long: true },
+    Module { name: "upgrade_boards", area: Servers, seconds: 90, alone: false, long: true },
     Module { name: "upgrade_watches", area: Servers, seconds: 90, alone: false, long: true },
     Module { name: "upgrade_site", area: Servers, seconds: 900, alone: false, long: true },
     module("dial", Peers, 10),
@@ -247,7 +249,7 @@ impl Module {
             _ if self.long => Some(self.seconds),
             "answers" => Some(1800),
             "site" | "stolen_board" => Some(1200),
-            "interop_join" | "known_truth" | "strangers" => Some(900),
+            "board_histories" | "interop_join" | "known_truth" | "strangers" => Some(900),
             "hostile_load" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear" | "stale_health" => {
                 Some(600)
             }

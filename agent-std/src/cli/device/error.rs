@@ -21,47 +21,57 @@ pub enum Error {
     #[error("No board {0} has a record, and there is no such file. `device list` shows the boards and devices")]
     NoRecord(String),
     #[error(
-        "{0} was removed. `device setup` adds a new board with this name, and `device restore -force {0}` admits the old one again"
+        "{0} was removed. `device setup` adds a new board with this name, and `device restore -force {0}` admits the \
+         old one again"
     )]
     Removed(String),
     #[error(
-        "The name {0} is in use. Choose another one for a new board. `device set {0}` changes the present board, and `device replace {0}` locks it out in favour of new hardware"
+        "The name {0} is in use. Choose another one for a new board. `device set {0}` changes the present board, and \
+         `device replace {0}` locks it out in favour of new hardware"
     )]
     NameInUse(String),
     #[error("{name} is the name of {owner}: choose another one")]
     NotABoard { name: String, owner: &'static str },
     #[error(
-        "The name {name} is in use by a board {place}. Choose another one for a new board, because all sites share the names. `device set {name}` moves the present board"
+        "The name {name} is in use by a board {place}. Choose another one for a new board, because all sites share \
+         the names. `device set {name}` moves the present board"
     )]
     OtherSite { name: String, place: String },
     #[error(
-        "The token of {0} was deleted, or was made by hand. `device replace {0}` makes a new one, and `device remove {0}` frees the name"
+        "The token of {0} was deleted, or was made by hand. `device replace {0}` makes a new one, and `device remove \
+         {0}` frees the name"
     )]
     NoToken(String),
     #[error(
-        "The cluster has lost the token of {0}. If the board is still in service, run `device restore {0}`. Otherwise, run `device remove {0}`"
+        "The cluster has lost the token of {0}. If the board is still in service, run `device restore {0}`. \
+         Otherwise, run `device remove {0}`"
     )]
     Lost(String),
     #[error(
-        "{0} is a remote board that still sends heartbeats, and a replacement would lock it out. `device rotate {0}` gives it a new token. To lock it out, add -force"
+        "{0} is a remote board that still sends heartbeats, and a replacement would lock it out. `device rotate {0}` \
+         gives it a new token. To lock it out, add -force"
     )]
     StillRuns(String),
     #[error(
-        "{0} takes no settings over the air: that needs an ESP32 or a Pico, and an -update-key in its settings. Connect it, and use -cable of `device set` or `device rotate`"
+        "{0} takes no settings over the air: that needs an ESP32 or a Pico, and an -update-key in its settings. \
+         Connect it, and use -cable of `device set` or `device rotate`"
     )]
     CableOnly(String),
     #[error(
-        "The current settings of {0} are not in this cluster directory: another computer or an older version has made them. Pass the board's image with -settings=FILE, or copy its record in boards.d from that computer"
+        "The current settings of {0} are not in this cluster directory: another computer or an older version has made \
+         them. Pass the board's image with -settings=FILE, or copy its record in boards.d from that computer"
     )]
     UnknownSettings(String),
     #[error(
-        "{0} was changed with another copy of the cluster directory, and also with this one. Copy its record in boards.d from there, or run `device restore -force {0}` if this one is right"
+        "{0} was changed with another copy of the cluster directory, and also with this one. Copy its record in \
+         boards.d from there, or run `device restore -force {0}` if this one is right"
     )]
     Conflict(String),
     #[error("Another command is changing {0}. Repeat this one when it has ended")]
     Busy(String),
     #[error(
-        "The image {path} has a token of {name} that the cluster does not know, and {why}. If the board runs with it, run `device restore -force {path}`. Otherwise, delete the image"
+        "The image {path} has a token of {name} that the cluster does not know, and {why}. If the board runs with it, \
+         run `device restore -force {path}`. Otherwise, delete the image"
     )]
     DoubtfulImage { name: String, path: String, why: &'static str },
     #[error("Error in {origin}: {why}")]
@@ -73,7 +83,8 @@ pub enum Error {
     #[error("ACLs are not enabled in this cluster, and boards need them: run `acl enable` first")]
     NoAcls,
     #[error(
-        "Error reading ACLs: {0}. In a new cluster, run `acl enable` first. Otherwise, pass a management token: -cluster=DIRECTORY takes the one in that directory"
+        "Error reading ACLs: {0}. In a new cluster, run `acl enable` first. Otherwise, pass a management token: \
+         -cluster=DIRECTORY takes the one in that directory"
     )]
     Denied(ClientError),
     #[error("Error reading ACLs: {0}. Run this command on a server, or select one with -http-addr")]

@@ -96,8 +96,7 @@ pub const PARTS: &[Part] = &[
             ("lictor device sign", Skips(UPDATES)),
             ("lictor device update", Skips(UPDATES)),
             ("lictor device update -follow", Skips(UPDATES)),
-            ("lictor device provision", Skips(UPDATES)),
-            ("lictor device configure", Skips(UPDATES)),
+            ("lictor device set", Skips(UPDATES)),
             ("lictor device provision", Skips(UPDATES)),
             ("lictor device configure", Skips(UPDATES)),
         ],
@@ -118,10 +117,8 @@ pub const PARTS: &[Part] = &[
             ("", Stops("lictor agent")),
             ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
             ("listen boards", Skips("the test `load_balancer` runs HAProxy with it")),
-            ("lictor device provision", Skips("the test `token_rotation` runs it with an emulated board")),
-            ("lictor device configure", Skips(UPDATES)),
-            ("lictor device provision", Skips(UPDATES)),
-            ("lictor device configure", Skips(UPDATES)),
+            ("lictor device rotate", Skips("the test `token_rotation` runs it with an emulated board")),
+            ("lictor device set", Skips(UPDATES)),
             (
                 "",
                 ShowsInstead(

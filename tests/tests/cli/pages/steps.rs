@@ -145,8 +145,8 @@ const BACKUPS: Part = Part {
         ("", Instead(ONE, "lictor force-leave oven")),
         ("", ShowsInstead("server-1", "lictor status", "No check fails.")),
         // A board is added, and a restore loses it.
-        ("", Instead(ONE, "mkdir -p cluster/boards.d && lictor snapshot save before.snap")),
-        ("", Instead(ONE, "lictor device provision -cluster=cluster -out=cluster/boards.d/pump.img pump")),
+        ("", Instead(ONE, "lictor snapshot save before.snap")),
+        ("", Instead(ONE, "lictor device provision -out=pump.img pump")),
         ("", Instead(ONE, "lictor snapshot restore before.snap")),
         ("lictor device restore", Shows("server-1", "Boards restored: 1")),
         ("lictor snapshot save", Shows("server-1", "Saved and verified snapshot")),

@@ -25,7 +25,7 @@ pub(crate) const SET: Spec = Spec {
             USB with -cable. An emulated board needs neither, and nor do -site, -no-site, -service and -watch-key.\n\n\
             Over the air, the board restarts with the new settings, and rolls back unless it is healthy with them within \
             ten minutes. So for a new Wi-Fi password, start this command while the old one still works, and change it in \
-            the router once the command says that the board is trying. If the old one is gone, you need the cable.\n\n\
+            the router as soon as the board has left the network. If the old one is gone, you need the cable.\n\n\
             The board also gets the servers' current addresses and gossip keys, even if you name no setting.\n\n\
             $ {cmd} device set pump -wifi-password-file=- -key=release.key\n\
             $ {cmd} device set oven -node-meta=room:attic -cable\n\

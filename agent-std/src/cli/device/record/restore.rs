@@ -183,7 +183,8 @@ impl Restore {
         }
         if image.site != board.record.site.clone().map_or(Recorded::NoSite, Recorded::Site) {
             context.complain(&format!(
-                "Warning: {name} is {}, which its image does not say. If it was moved after the snapshot, repeat that with `device set`",
+                "Warning: {name} is {}, which its image does not say. If it was moved after the snapshot, repeat that \
+                 with `device set`",
                 board.record.place()
             ));
         }

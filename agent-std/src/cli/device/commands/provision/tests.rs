@@ -155,9 +155,9 @@ fn doubtful_settings_cause_a_warning() {
 #[test]
 fn a_flag_without_effect_is_refused() {
     for (flags, why) in [
-        (&["-service=thermo", "-"][..], "-service needs -cluster"),
-        (&["-token=hens", "-"], "-token needs -cluster"),
-        (&["-replace", "-"], "-replace needs -cluster"),
+        (&["-service=thermo", "-encrypt-file=FILE", "-"][..], "-service needs -cluster"),
+        (&["-token=hens", "-cluster=", "-"], "-token needs -cluster"),
+        (&["-replace", "-"], "You have no cluster yet"),
         (&["-cluster=OUT", "-encrypt-file=FILE", "oven"], "remove -encrypt-file"),
         (&["-cluster=OUT", "-replace", "-keep-token", "oven"], "choose one"),
         (&["-cluster=OUT", "-service=thermo:80", "oven"], "the name of one service"),

@@ -1,0 +1,97 @@
+//! A remote board as the servers and the commands see it. Firmware in an emulator would need a minute for each step.
+
+use std::net::SocketAddr;
+
+use agent_core::wire::{channel::Keys, crypt::Key};
+use agent_embedded::{
+    provision::Settings,
+    update::{MAX_ORDER, Metadata, Protection, Refusal, SettingsOrder, Status},
+};
+use agent_tests::{
+    Result,
+    channel::{self, Channel, HEARTBEAT},
+    secure_cluster::SecureCluster,
+};
+use serde_json::json;
+
+#[derive(Clone)]
+pub struct Hardware {
+    id: String,
+    /// The settings in its flash. They are empty until it is flashed.
+    pub image: Vec<u8>,
+    /// The settings that it tries, until they are confirmed or it loses its power.
+    pub trial: Option<Vec<u8>>,
+    metadata: Metadata,
+    starts: usize,
+}
+
+impl Hardware {
+    /// Each `serial` number has its own node ID.
+    pub fn new(serial: usize) -> Self {
+        let mut metadata = Metadata::default();
+        metadata.settings_format = Some(8);
+        metadata.protection = Some(Protection::Remote);
+        Hardware {
+            id: format!("00000000-0000-4000-8000-{serial:012x}"),
+            image: Vec::new(),
+            trial: None,
+            metadata,
+            starts: 0,
+        }
+    }
+
+    pub fn settings(&self) -> Settings<'_> {
+        Settings::decode(self.trial.as_ref().unwrap_or(&self.image)).unwrap()
+    }
+
+    /// Starts with the settings in its flash.
+    pub fn power_on(&mut self, cluster: &SecureCluster) -> Result<()> {
+        self.trial = None;
+        self.metadata.status = Status::Idle;
+        self.register(cluster)
+    }
+
+    /// Carries out the order that the cluster has for it, if that is new.
+    pub fn obey(&mut self, cluster: &SecureCluster) -> Result<()> {
+        let Settings { node_name, token, .. } = self.settings();
+        let path = format!("/v1/kv/lictor/updates/{node_name}?raw");
+        let order = cluster.servers[0].http.send("GET", &path, token, "")?.body_mut().read_to_vec()?;
+        let key = Key::new(&Keys::of(token).settings_key()).unwrap();
+        match SettingsOrder::read(&order) {
+            Some(SettingsOrder::Try(parcel)) if Some(parcel.attempt) > self.metadata.attempt => {
+                let mut image = [0; MAX_ORDER];
+                self.trial = parcel.open(&[key], &mut image).map(|len| image[..len].to_vec());
+                self.metadata.attempt = Some(parcel.attempt);
+                self.metadata.status = match self.trial {
+                    Some(_) => Status::SettingsTrial,
+                    None => Status::SettingsRefused(Refusal::OtherGossipKey),
+                };
+            }
+            Some(SettingsOrder::Keep(attempt)) if self.trial.is_some() => {
+                self.image = self.trial.take().unwrap();
+                self.metadata.settings_attempt = Some(attempt);
+                self.metadata.status = Status::Idle;
+            }
+            _ => return Ok(()),
+        }
+        self.register(cluster)
+    }
+
+    fn register(&mut self, cluster: &SecureCluster) -> Result<()> {
+        self.starts += 1;
+        let Settings { node_name, token, .. } = self.settings();
+        let mut channel =
+            Channel::open(SocketAddr::new(cluster.network.address(1), cluster.network.ports.server), token)?;
+        channel.call(HEARTBEAT, &channel::heartbeat(node_name, &self.id, [192, 168, 1, 10].into(), 900))??;
+        let mut meta = json!({"board": "pico-w", "lictor-start": format!("{} requested", self.starts)});
+        for (key, value) in self.metadata.all_pairs().iter() {
+            meta[key] = value.to_string().into();
+        }
+        let node = json!({
+            "Node": node_name, "ID": self.id, "Address": "192.168.1.10", "NodeMeta": meta, "Token": token,
+            "Service": {"Service": "thermo"},
+        });
+        channel.call("Catalog.Register", &node)??;
+        Ok(())
+    }
+}

@@ -1,0 +1,420 @@
+//! What the user has done to each board, and the rules that follow from it.
+
+use std::{collections::BTreeSet, fs};
+
+use agent_core::rand::Rng;
+use agent_embedded::provision::{MoreSettings, Settings};
+use agent_tests::{
+    Result,
+    http::{list, text},
+    is_long,
+    secure_cluster::SecureCluster,
+    sim::model::seed_bytes,
+    wait::check,
+};
+use serde_json::Value;
+
+use super::{
+    desk::{self, End, Kill},
+    hardware::Hardware,
+};
+
+const CABLE: &str = "-chip=STM32F767ZITx -address=0x8000 -timeout=20s";
+const AIR: &str = "-key=release.key -watch=0s";
+
+/// What the user has named. After a command that was killed, a fact may have its old or its new value.
+#[derive(Clone, Default)]
+struct Facts {
+    /// The empty text stands for no site.
+    site: BTreeSet<String>,
+    password: BTreeSet<String>,
+    room: BTreeSet<String>,
+    /// The services that the board must be allowed, and those that it may be.
+    services: BTreeSet<String>,
+    possible_services: BTreeSet<String>,
+}
+
+#[derive(Default)]
+struct Board {
+    name: &'static str,
+    /// The hardware that is in service.
+    hardware: Option<Hardware>,
+    facts: Facts,
+    /// All tokens that any hardware with this name has had.
+    tokens: BTreeSet<String>,
+    dead: BTreeSet<String>,
+    /// Whether it was removed in the web UI, so that its record may not know.
+    was_removed_in_ui: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Task {
+    Add,
+    Set,
+    Rotate,
+    Replace,
+}
+
+struct User {
+    cluster: SecureCluster,
+    rng: Rng,
+    public_key: String,
+    step: usize,
+    snapshots: Vec<String>,
+}
+
+/// Runs one history.
+pub fn run(seed: u64, steps: usize) -> Result<()> {
+    let cluster = desk::start()?;
+    let public_key = cluster.run(&["device", "key", "-out=release.key"])?.trim().to_owned();
+    let mut user =
+        User { cluster, rng: Rng::from_seed(&seed_bytes(seed, 0)), public_key, step: 0, snapshots: Vec::new() };
+    let mut boards = ["oven", "pump", "gate"].map(|name| Board { name, ..Board::default() });
+    user.save_snapshot()?;
+    for step in 1..=steps {
+        user.step = step;
+        let board = &mut boards[user.rng.below(3)];
+        match user.rng.below(20) {
+            0..2 => user.save_snapshot()?,
+            2..5 => user.restore(&mut boards)?,
+            5..7 => user.make_mistake(board)?,
+            _ if board.hardware.is_none() => user.deliver(board, Task::Add)?,
+            7..10 => user.deliver(board, Task::Set)?,
+            10..12 => user.deliver(board, Task::Rotate)?,
+            12..14 => user.deliver(board, Task::Replace)?,
+            14..17 => user.change_rights(board)?,
+            17..19 => user.remove(board)?,
+            _ => user.remove_in_ui(board)?,
+        }
+        for board in &boards {
+            user.check_dead(board)?;
+            user.check_in_service(board)?;
+        }
+    }
+    Ok(())
+}
+
+impl User {
+    /// Adds or changes a board, in one of the ways that the commands offer.
+    fn deliver(&mut self, board: &mut Board, task: Task) -> Result<()> {
+        let name = board.name;
+        let (flags, named) = self.draw_settings(task)?;
+        let (verb, flag) = match task {
+            Task::Add => ("setup", ""),
+            Task::Set => ("set", "-keep-token"),
+            Task::Rotate => ("rotate", "-rotate"),
+            Task::Replace => ("replace -force", "-replace -force"),
+        };
+        let is_same_hardware = matches!(task, Task::Set | Task::Rotate);
+        let provision = format!("device provision -remote {flag} {flags} {name}");
+        // Each order takes seconds, so the short form has no step over the air.
+        let lines = match self.rng.below(if is_same_hardware && is_long() { 8 } else { 6 }) {
+            0 if task != Task::Rotate => vec![format!("{provision} -out=flashed")],
+            1 if task != Task::Rotate => vec![format!("device setup {flag} {CABLE} {flags} {name}")],
+            2 if task == Task::Set || task == Task::Replace => {
+                vec![format!("device {verb} {name} {flags} -out=flashed")]
+            }
+            6 => vec![format!("device {verb} {name} {flags} {AIR}")],
+            7 => vec![format!("{provision} -out={name}.img"), format!("device configure {name}.img {AIR}")],
+            _ => vec![format!("device {verb} {name} {flags} {CABLE}")],
+        };
+        if task == Task::Add {
+            board.facts = Facts::default();
+            board.was_removed_in_ui = false;
+        }
+        board.facts.allow(&named);
+        let mut hardware = if is_same_hardware { board.hardware.clone().unwrap() } else { Hardware::new(self.step) };
+        for line in &lines {
+            let kill = self.draw_kill();
+            let mut end = self.run_with(line, kill, board, &mut hardware)?;
+            if end == End::Killed {
+                if is_same_hardware {
+                    board.hardware = Some(hardware.clone());
+                }
+                let is_flashed = !hardware.image.is_empty();
+                if is_flashed {
+                    check(self.token(hardware.settings().token).is_some(), || format!("{name} has got a dead token"))?;
+                }
+                // The user may go on with something else, as long as the old hardware is in service.
+                if (is_same_hardware || task == Task::Replace && !is_flashed) && self.rng.below(2) == 0 {
+                    return Ok(());
+                }
+                end = self.run_with(line, None, board, &mut hardware)?;
+            }
+            check(end == End::Success, || format!("{line} has failed"))?;
+        }
+        hardware.power_on(&self.cluster)?;
+        board.facts.settle(&named);
+        board.facts.check_image(&hardware.image)?;
+        if task != Task::Set {
+            board.dead.extend(board.tokens.iter().filter(|token| *token != hardware.settings().token).cloned());
+        }
+        board.hardware = Some(hardware);
+        Ok(())
+    }
+
+    /// Runs a command while `hardware` is on the cable, and listens for orders.
+    fn run_with(&self, line: &str, kill: Option<Kill>, board: &mut Board, hardware: &mut Hardware) -> Result<End> {
+        let flashed = self.cluster.path("flashed");
+        let is_by_air = line.contains(AIR);
+        let mut is_offline = is_by_air;
+        let end = desk::run(&self.cluster, line, kill, || {
+            if let Ok(image) = fs::read(&flashed) {
+                fs::remove_file(&flashed).unwrap();
+                hardware.image = image;
+                board.tokens.insert(hardware.settings().token.to_owned());
+                is_offline = true;
+            }
+            // New hardware registers again when the command has reset its node.
+            let node = format!("/v1/catalog/node/{}", board.name);
+            if is_offline || !hardware.image.is_empty() && self.cluster.get(&node).unwrap()["Node"]["ID"] == "" {
+                is_offline = hardware.power_on(&self.cluster).is_err();
+            }
+            if is_by_air {
+                hardware.obey(&self.cluster).unwrap();
+                board.tokens.insert(hardware.settings().token.to_owned());
+            }
+        })?;
+        hardware.trial = None;
+        Ok(end)
+    }
+
+    fn change_rights(&mut self, board: &mut Board) -> Result<()> {
+        let mut named = Facts::default();
+        let flag = if self.rng.below(3) == 0 {
+            named.services.insert(format!("door-{}", self.step));
+            format!("-service=door-{}", self.step)
+        } else {
+            self.draw_site(&mut named)
+        };
+        board.facts.allow(&named);
+        if self.attempt(&format!("device set {} {flag}", board.name))? == End::Success {
+            board.facts.settle(&named);
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, board: &mut Board) -> Result<()> {
+        let line = format!("device remove {}", board.name);
+        if self.attempt(&line)? == End::Killed {
+            // This fails if nothing was left to do.
+            self.run(&line)?;
+        }
+        board.hardware = None;
+        board.dead.clone_from(&board.tokens);
+        Ok(())
+    }
+
+    fn remove_in_ui(&self, board: &mut Board) -> Result<()> {
+        println!("{} is removed in the web UI", board.name);
+        self.cluster.request("PUT", &format!("/v1/operator/board/remove/{}", board.name), "")?;
+        board.hardware = None;
+        board.dead.clone_from(&board.tokens);
+        board.was_removed_in_ui = true;
+        Ok(())
+    }
+
+    /// Runs a command that must fail, and must change nothing.
+    fn make_mistake(&mut self, board: &Board) -> Result<()> {
+        let name = board.name;
+        let mut lines = vec![
+            format!("device set {name} -no-site -service=web -node-meta=room:wrong -out=no/folder"),
+            format!("device replace {name} -force -site=rival {CABLE}"),
+            format!("device rotate {name} {CABLE}"),
+            format!("device start {name}"),
+            format!("device stop {name}"),
+        ];
+        if let Some(hardware) = &board.hardware {
+            fs::write(self.cluster.path("shipped.img"), &hardware.image)?;
+            lines.push(format!("device provision -remote -site=rival -out=shipped.img {name}"));
+        } else {
+            lines.push(format!("device restore {name}"));
+            lines.push(format!("device setup {name} {CABLE}"));
+        }
+        let line = &lines[self.rng.below(lines.len())];
+        fs::write(self.cluster.path("unplugged"), "")?;
+        check(self.run(line)? == End::Failure, || format!("{line} has succeeded"))?;
+        Ok(fs::remove_file(self.cluster.path("unplugged"))?)
+    }
+
+    fn save_snapshot(&mut self) -> Result<()> {
+        let file = format!("{}.snap", self.step);
+        self.run(&format!("snapshot save {file}"))?;
+        self.snapshots.push(file);
+        Ok(())
+    }
+
+    /// Restores any snapshot, and then the boards, as the manual says.
+    fn restore(&mut self, boards: &mut [Board; 3]) -> Result<()> {
+        let file = self.snapshots[self.rng.below(self.snapshots.len())].clone();
+        let kind = self.rng.below(3);
+        let has_lost_disks = kind == 0;
+        if has_lost_disks {
+            // These keys are all that a restore takes over from the servers' data.
+            self.cluster.request("DELETE", "/v1/kv/lictor/revoked-boards/?recurse", "")?;
+        }
+        if kind == 1 {
+            self.attempt(&format!("snapshot restore {file}"))?;
+        } else {
+            println!("{file} is restored on another computer. The disks were lost: {has_lost_disks}");
+            let mut command = self.cluster.command(&["snapshot", "restore", &format!("../{file}")])?;
+            let done = command
+                .current_dir(self.cluster.path("cluster"))
+                .env("CONSUL_HTTP_TOKEN", &self.cluster.token)
+                .output()?;
+            check(done.status.success(), || format!("{done:?}"))?;
+        }
+        for board in boards.iter_mut() {
+            if !has_lost_disks {
+                self.check_dead(board)?;
+            }
+            if board.hardware.is_some() && self.rng.below(10) == 0 {
+                self.remove(board)?;
+            }
+        }
+        let valid = |user: &User| {
+            boards
+                .iter()
+                .flat_map(|board| &board.tokens)
+                .filter(|token| user.token(token).is_some())
+                .collect::<BTreeSet<_>>()
+        };
+        let before = valid(self);
+        self.run("device restore")?;
+        check(valid(self).is_subset(&before), || "a token has returned although nobody was asked".into())?;
+        for board in boards {
+            if let Some(hardware) = &mut board.hardware {
+                let line = format!("device restore {}", board.name);
+                if self.attempt(&line)? == End::Killed {
+                    self.run(&line)?;
+                }
+                hardware.power_on(&self.cluster).map_err(|why| format!("{} is locked out: {why}", board.name))?;
+            } else if board.was_removed_in_ui {
+                // Without the servers' disks, only the user knows of that. Otherwise, only its node can be back.
+                if !has_lost_disks {
+                    self.check_dead(board)?;
+                }
+                self.run(&format!("device remove {}", board.name))?;
+                board.was_removed_in_ui = false;
+            } else {
+                let node = self.cluster.get(&format!("/v1/catalog/node/{}", board.name))?;
+                check(node.is_null(), || format!("a removed board has its node again: {node}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A removed or replaced token never works again.
+    fn check_dead(&self, board: &Board) -> Result<()> {
+        check(board.dead.iter().all(|token| self.token(token).is_none()), || {
+            format!("a dead token of {} works", board.name)
+        })
+    }
+
+    /// A board in service is not locked out, and has the site and the services that the user has named.
+    fn check_in_service(&self, Board { name, hardware, facts, .. }: &Board) -> Result<()> {
+        let Some(hardware) = hardware else { return Ok(()) };
+        let token = self.token(hardware.settings().token).ok_or_else(|| format!("{name} is locked out"))?;
+        let roles: Vec<&str> = list(&token["Roles"]).iter().map(|role| text(role, "Name")).collect();
+        let site: String = roles.iter().filter_map(|role| role.strip_prefix("lictor-site-")).collect();
+        check(roles.contains(&"lictor-board") && facts.site.contains(&site), || {
+            format!("{name} has {roles:?}, not {:?}", facts.site)
+        })?;
+        let policy = self.cluster.get(&format!("/v1/acl/policy/{}", text(&token["Policies"][0], "ID")))?;
+        let rules = text(&policy, "Rules").lines();
+        let services =
+            rules.filter_map(|line| Some(line.strip_prefix("service \"")?.split('"').next()?.to_owned())).collect();
+        check(facts.services.is_subset(&services) && services.is_subset(&facts.possible_services), || {
+            format!("{name} may register {services:?}")
+        })
+    }
+
+    /// Returns the flags of a task, and what they name.
+    fn draw_settings(&mut self, task: Task) -> Result<(String, Facts)> {
+        let mut flags = Vec::new();
+        let mut named = Facts::default();
+        let value = format!("of-step-{}", self.step);
+        let [password, room, site] =
+            [(); 3].map(|()| task == Task::Add || task != Task::Rotate && self.rng.below(3) == 0);
+        if task == Task::Add {
+            flags.push(format!("-remote -heartbeat=15m -wifi=barn -update-key={}", self.public_key));
+            named.services.insert("thermo".to_owned());
+        }
+        if password {
+            fs::write(self.cluster.path("password"), &value)?;
+            flags.push("-wifi-password-file=password".to_owned());
+            named.password.insert(value.clone());
+        }
+        if room {
+            flags.push(format!("-node-meta=room:{value}"));
+            named.room.insert(value);
+        }
+        if site {
+            flags.push(self.draw_site(&mut named));
+        }
+        Ok((flags.join(" "), named))
+    }
+
+    fn draw_site(&mut self, named: &mut Facts) -> String {
+        let site = ["acme", "bolt", ""][self.rng.below(3)];
+        named.site.insert(site.to_owned());
+        if site.is_empty() { "-no-site".to_owned() } else { format!("-site={site}") }
+    }
+
+    /// Most commands write few times, so small numbers are more likely.
+    fn draw_kill(&mut self) -> Option<Kill> {
+        let writes = [2, 5, 14][self.rng.below(3)];
+        let kill = Kill { write: self.rng.below(writes), is_done: self.rng.below(2) == 0 };
+        (self.rng.below(2) == 0).then_some(kill)
+    }
+
+    /// Runs a command that must succeed, unless it is killed.
+    fn attempt(&mut self, line: &str) -> Result<End> {
+        let kill = self.draw_kill();
+        let end = desk::run(&self.cluster, line, kill, || ())?;
+        check(end != End::Failure, || format!("{line} has failed")).map(|()| end)
+    }
+
+    fn run(&self, line: &str) -> Result<End> {
+        desk::run(&self.cluster, line, None, || ())
+    }
+
+    fn token(&self, secret: &str) -> Option<Value> {
+        let mut answer = self.cluster.servers[0].http.send("GET", "/v1/acl/token/self", secret, "").unwrap();
+        (answer.status() != 403).then(|| serde_json::from_slice(&answer.body_mut().read_to_vec().unwrap()).unwrap())
+    }
+}
+
+impl Facts {
+    /// Notes what a command is about to change.
+    fn allow(&mut self, named: &Facts) {
+        self.site.extend(named.site.clone());
+        self.password.extend(named.password.clone());
+        self.room.extend(named.room.clone());
+        self.possible_services.extend(named.services.clone());
+    }
+
+    /// Notes that the command has succeeded.
+    fn settle(&mut self, named: &Facts) {
+        for (own, named) in
+            [(&mut self.site, &named.site), (&mut self.password, &named.password), (&mut self.room, &named.room)]
+        {
+            if !named.is_empty() {
+                own.clone_from(named);
+            }
+        }
+        self.services.extend(named.services.clone());
+    }
+
+    /// An image has all that the user has ever named.
+    fn check_image(&self, image: &[u8]) -> Result<()> {
+        let settings = Settings::decode(image)?;
+        let has_room = settings.node_meta().any(|(key, room)| key == "room" && self.room.contains(room));
+        let has_wifi = settings.wifi.name == "barn" && self.password.contains(settings.wifi.password);
+        let is_remote = settings.ports.heartbeat_secs() == Some(900) && settings.keys.is_empty();
+        let has_key = MoreSettings::decode(image)?.update_keys.len() == 1;
+        check(has_room && has_wifi && is_remote && has_key, || {
+            format!("the image has the room: {has_room}, Wi-Fi: {has_wifi}, the mode: {is_remote}, the key: {has_key}")
+        })
+    }
+}
