@@ -1,6 +1,6 @@
 //! What the user has done to each board, and the rules that follow from it.
 
-use std::{collections::BTreeSet, fs};
+use std::{collections::BTreeSet, fs, time::Duration};
 
 use agent_core::rand::Rng;
 use agent_embedded::provision::{MoreSettings, Settings};
@@ -10,7 +10,7 @@ use agent_tests::{
     is_long,
     secure_cluster::SecureCluster,
     sim::model::seed_bytes,
-    wait::check,
+    wait::{self, check},
 };
 use serde_json::Value;
 
@@ -19,7 +19,7 @@ use super::{
     hardware::Hardware,
 };
 
-const CABLE: &str = "-chip=STM32F767ZITx -address=0x8000 -timeout=20s";
+const CABLE: &str = "-chip=STM32F767ZITx -address=0x8000 -timeout=90s";
 const AIR: &str = "-key=release.key -watch=0s";
 
 /// What the user has named. After a command that was killed, a fact may have its old or its new value.
@@ -143,7 +143,7 @@ impl User {
             }
             check(end == End::Success, || format!("{line} has failed"))?;
         }
-        hardware.power_on(&self.cluster)?;
+        self.connect(&mut hardware)?;
         board.facts.settle(&named);
         board.facts.check_image(&hardware.image)?;
         if task != Task::Set {
@@ -288,7 +288,7 @@ impl User {
                 if self.attempt(&line)? == End::Killed {
                     self.run(&line)?;
                 }
-                hardware.power_on(&self.cluster).map_err(|why| format!("{} is locked out: {why}", board.name))?;
+                self.connect(hardware).map_err(|why| format!("{} is locked out: {why}", board.name))?;
             } else if board.was_removed_in_ui {
                 // Without the servers' disks, only the user knows of that. Otherwise, only its node can be back.
                 if !has_lost_disks {
@@ -377,6 +377,11 @@ impl User {
 
     fn run(&self, line: &str) -> Result<End> {
         desk::run(&self.cluster, line, None, || ())
+    }
+
+    /// The servers limit how often the node of a board may change.
+    fn connect(&self, hardware: &mut Hardware) -> Result<()> {
+        wait::until("the board to connect", Duration::from_secs(90), || hardware.power_on(&self.cluster))
     }
 
     fn token(&self, secret: &str) -> Option<Value> {
