@@ -291,6 +291,39 @@ fn an_outdated_copy_of_the_directory_undoes_nothing() -> Result<()> {
     assert_eq!(fleet.roles(&second)?, ["lictor-board", "lictor-site-third"]);
     fleet.device("restore", "pump -force -cluster=copy")?;
     says(fleet.device("show", "pump"), "acme");
+
+    fleet.device("remove", "pump")?;
+    fleet.device("restore", "pump -force -cluster=copy")?;
+    fleet.device("restore", "")?;
+    fleet.beat("pump", &second)?;
+
+    // The name goes to another customer, who must not get the first one's network.
+    fleet.device("remove", "pump")?;
+    fleet.device("provision", "pump -cluster=copy -remote -out=pump.img")?;
+    fleet.provision("pump", "-replace")?;
+    assert!(!fleet.device("show", "boards/pump.img")?.contains("barn"));
+    Ok(())
+}
+
+#[test]
+fn a_record_follows_what_is_changed_by_hand() -> Result<()> {
+    let fleet = Fleet::start()?;
+    fleet.provision("gate", "")?;
+    fleet.provision("pump", "-service=door -service=bell")?;
+    let pump = fleet.provision("pump", "-replace")?;
+    let update = |flag: &str| fleet.0.manage(&["acl", "policy", "update", "-name=lictor-board-pump", flag]);
+    update(r#"-rules=service "bell" { policy = "write" }"#)?;
+    fleet.device("restore", "gate")?;
+    update(r#"-rules=node "pump" { policy = "write" }"#)?;
+    fleet.device("set", "pump -wifi=barn -out=pump.img")?;
+    assert!(!fleet.policy("pump")?.contains("service"));
+
+    let own = fleet.0.servers[0].request("GET", "/v1/acl/token/self", &pump, "")?;
+    fleet.0.manage(&["acl", "policy", "update", &format!("-id={}", text(&own["Policies"][0], "ID")), "-name=mine"])?;
+    fleet.device("restore", "gate")?;
+    assert!(!fleet.device("show", "pump")?.contains("removed"));
+    fleet.device("remove", "pump")?;
+    assert!(fleet.roles(&pump).is_err());
     Ok(())
 }
 

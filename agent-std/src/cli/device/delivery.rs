@@ -69,7 +69,7 @@ impl Request<'_> {
             registry.check_air(&change.board.record)?;
         }
         let written = registry
-            .begin(&mut change)
+            .save(&mut change.board)
             .and_then(|()| output::write(context, Some(&registry), &[(path, &change.image)]));
         if let Err(cause) = written {
             return Err(registry.revert(&[change], cause));
@@ -88,7 +88,7 @@ impl Request<'_> {
         registry.check_air(&change.before)?;
         self.check_mode(&registry, &change.board.record)?;
         let mut parcel = Outgoing::new("the new image", change.image.clone(), None)?;
-        if let Err(cause) = registry.begin(&mut change) {
+        if let Err(cause) = registry.save(&mut change.board) {
             return Err(registry.revert(&[change], cause).into());
         }
         parcel.add_tokens(&change.board.tokens);
@@ -175,7 +175,7 @@ impl Request<'_> {
         };
 
         let written = registry
-            .begin(&mut change)
+            .save(&mut change.board)
             .and_then(|()| output::write(context, Some(&registry), &[(&path.display().to_string(), &change.image)]));
         if let Err(cause) = written {
             return Err(registry.revert(&[change], cause));

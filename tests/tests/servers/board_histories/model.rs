@@ -124,6 +124,7 @@ impl User {
         }
         board.facts.allow(&named);
         let mut hardware = if is_same_hardware { board.hardware.clone().unwrap() } else { Hardware::new(self.step) };
+        let mut earlier_tokens = board.tokens.clone();
         for line in &lines {
             let kill = self.draw_kill();
             let mut end = self.run_with(line, kill, board, &mut hardware)?;
@@ -139,6 +140,7 @@ impl User {
                 if (is_same_hardware || task == Task::Replace && !is_flashed) && self.rng.below(2) == 0 {
                     return Ok(());
                 }
+                earlier_tokens.clone_from(&board.tokens);
                 end = self.run_with(line, None, board, &mut hardware)?;
             }
             check(end == End::Success, || format!("{line} has failed"))?;
@@ -146,6 +148,9 @@ impl User {
         self.connect(&mut hardware)?;
         board.facts.settle(&named);
         board.facts.check_image(&hardware.image)?;
+        if task == Task::Replace {
+            check(!earlier_tokens.contains(hardware.settings().token), || format!("{name} has got a used token"))?;
+        }
         if task != Task::Set {
             board.dead.extend(board.tokens.iter().filter(|token| *token != hardware.settings().token).cloned());
         }
@@ -283,6 +288,9 @@ impl User {
         self.run("device restore")?;
         check(valid(self).is_subset(&before), || "a token has returned although nobody was asked".into())?;
         for board in boards {
+            if board.hardware.as_ref().is_some_and(|hardware| self.token(hardware.settings().token).is_some()) {
+                self.check_in_service(board)?;
+            }
             if let Some(hardware) = &mut board.hardware {
                 let line = format!("device restore {}", board.name);
                 if self.attempt(&line)? == End::Killed {

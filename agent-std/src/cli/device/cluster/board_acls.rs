@@ -48,6 +48,16 @@ pub fn read_tokens(acls: &BoardAcls, client: &Client, board: &str) -> Result<Vec
     acls.tokens_of(board).into_iter().map(read).collect()
 }
 
+/// Returns the token with this secret, if there is one.
+pub fn find_token(acls: &BoardAcls, client: &Client, board: &str, secret: &str) -> Result<Option<AclToken>, Error> {
+    let token: AclToken = match client.with_token(secret).get("/v1/acl/token/self", &[]) {
+        Err(ClientError::Status { status: 403, .. }) => return Ok(None),
+        token => token.map_err(Error::request("reading the token of", board))?,
+    };
+    // The list decides, because it has the same age as all else that is known.
+    Ok(acls.tokens.iter().any(|listed| listed["AccessorID"] == *token.accessor_id).then_some(token))
+}
+
 /// Returns a board's policy with its rules.
 pub fn read_policy(acls: &BoardAcls, client: &Client, board: &str) -> Result<Option<AclPolicy>, Error> {
     let policy = acls.policy(board).map(|id| client.get(&policy_path(id), &[]));

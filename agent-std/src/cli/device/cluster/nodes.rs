@@ -145,6 +145,11 @@ impl Nodes {
         self.member(name).is_none() && self.node(name).is_none_or(|node| text(node, "Address").is_empty())
     }
 
+    /// Whether a board with this name has registered its node with a token.
+    pub fn has_registered(&self, name: &str) -> bool {
+        self.node(name).is_some() && !self.is_new(name) && self.meta(name, UNREGISTERED).is_none()
+    }
+
     /// Whether a board only gossips under this name, and has no node that it has registered. A removed board is such a member
     /// for some seconds, or until it is switched off.
     pub fn is_stray(&self, name: &str) -> bool {

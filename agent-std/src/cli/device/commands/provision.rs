@@ -39,7 +39,7 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device provision",
-    synopsis: "Makes the images of boards, for a factory or for Consul's servers",
+    synopsis: "Makes the images of boards, for a factory or for another cluster",
     usage: "[options] [NAME | FILE]",
     about: "Creates the image from which a board's firmware reads its settings. It is written to a file for `{cmd} \
             device flash`, or sent directly to a board that waits for settings on a serial port.\n\n\
@@ -206,7 +206,7 @@ fn with_records(
         );
     }
     let images: Vec<Vec<u8>> = changes.iter().map(|change| change.image.clone()).collect();
-    let begun = changes.iter_mut().try_for_each(|change| registry.begin(change));
+    let begun = changes.iter_mut().try_for_each(|change| registry.save(&mut change.board));
     let delivered = match (begun, target) {
         (Ok(()), Target::Port(_)) => {
             registry.during(&mut changes[0], || target.deliver(context, None, &rows, &images))?

@@ -19,6 +19,7 @@ use crate::cli::{
 impl Registry {
     /// Writes the record, and changes the cluster.
     pub fn save(&mut self, board: &mut Board) -> Result<(), Error> {
+        let new_spare = board.record.spares.last().filter(|secret| !board.stored.admits(secret)).cloned();
         self.save_revocations(board)?;
         if board.standing == Standing::Conflict {
             return Err(Error::Conflict(board.record.name.clone()));
@@ -28,8 +29,14 @@ impl Registry {
         }
         // The board connects as soon as it has a token, so the node comes first.
         self.write_node(board)?;
-        self.write_acls(board)?;
+        self.write_acls(board, new_spare.as_ref())?;
         self.write_stamp(board)
+    }
+
+    /// Like [`Registry::save_revocations`], for a record that has only followed the cluster. That must not count as behind.
+    pub(super) fn save_followed(&mut self, board: &mut Board) -> Result<(), Error> {
+        self.save_revocations(board)?;
+        if board.was_current && board.record.is_admitted() { self.write_stamp(board) } else { Ok(()) }
     }
 
     /// Writes the record, and deletes the revoked tokens. That needs nobody's consent.
@@ -93,8 +100,8 @@ impl Registry {
         self.roles.keys().any(|role| site::of_role(role).is_some())
     }
 
-    pub(super) fn write_record(&mut self, board: &mut Board) -> Result<(), Error> {
-        let Some(store) = &mut self.store else { return Ok(()) };
+    pub(super) fn write_record(&self, board: &mut Board) -> Result<(), Error> {
+        let Some(store) = &self.store else { return Ok(()) };
         let Board { record, stored, .. } = board;
         if record == stored {
             return Ok(());
@@ -131,13 +138,14 @@ impl Registry {
         }
     }
 
-    fn write_acls(&mut self, board: &mut Board) -> Result<(), Error> {
+    /// Of the missing tokens of a lost board, it only creates the `new_spare`.
+    fn write_acls(&mut self, board: &mut Board, new_spare: Option<&String>) -> Result<(), Error> {
         let client = &self.access.client;
         let roles = board_acls::roles_for(client, &mut self.roles, board.record.site.as_deref())?;
         let policy = board_acls::write_policy(client, &board.record.name, board.policy.clone(), &board.record.rules)?;
         board.policy = Some(policy.clone());
         let record = &board.record;
-        let is_wanted = |secret: &&String| board.standing == Standing::Clear || record.spare.as_ref() == Some(secret);
+        let is_wanted = |secret: &&String| board.standing == Standing::Clear || new_spare == Some(secret);
         let missing = record.secrets().filter(is_wanted).filter(|secret| !board.has_token(secret));
         let new = missing.map(|secret| AclToken { secret_id: secret.clone(), ..AclToken::default() });
         let mut tokens: Vec<AclToken> = board.tokens.iter().rev().cloned().chain(new).collect();

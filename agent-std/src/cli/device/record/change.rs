@@ -1,7 +1,7 @@
 //! The steps of a change that comes with an image.
 //!
 //! ```text
-//! plan ─▶ begin ─▶ (the image is delivered) ─▶ commit
+//! plan ──▶ save ─▶ (the image is delivered) ─▶ commit
 //!           └────────── on failure ──────────▶ revert
 //! ```
 //!
@@ -45,11 +45,6 @@ pub struct Change {
 }
 
 impl Registry {
-    /// Writes the new record, and creates the token in the image.
-    pub fn begin(&mut self, change: &mut Change) -> Result<(), Error> {
-        self.save(&mut change.board)
-    }
-
     /// Runs a slow `delivery`, during which other commands can change other boards, or remove this one.
     pub fn during<T>(&mut self, change: &mut Change, delivery: impl FnOnce() -> T) -> Result<T, Error> {
         let name = change.board.record.name.clone();
@@ -66,7 +61,7 @@ impl Registry {
         let Change { board, before, intent, secret, .. } = change;
         let name = board.record.name.clone();
         if !board.record.admits(secret) {
-            self.save_revocations(board)?;
+            self.save_followed(board)?;
             return Err(
                 format!("{name} was removed or replaced while this command ran, so its new settings are void").into()
             );
@@ -138,7 +133,7 @@ impl Registry {
         let mut board = self.board(&before.name)?;
         // The change has never reached the record, or the board was removed or changed elsewhere since.
         if !board.record.admits(secret) || board.record.revision != board.stored.revision {
-            return self.save_revocations(&mut board);
+            return self.save_followed(&mut board);
         }
         let Record { revoked, revision, .. } = board.record;
         board.record = Record { revoked, revision, ..before.clone() };

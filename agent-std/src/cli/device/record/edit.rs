@@ -62,7 +62,8 @@ impl Edit {
 
     /// Returns whether the board is to be remote, if that is named.
     pub fn mode(&self) -> Option<bool> {
-        self.remote.or_else(|| self.fields.get("remote")?.as_bool())
+        let by_unset = self.unset.iter().any(|name| name == "remote").then_some(false);
+        self.remote.or_else(|| self.fields.get("remote")?.as_bool()).or(by_unset)
     }
 
     /// Returns the changed settings.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{
     State, key_id,
     registry::{Board, Standing},
-    revision::Cluster,
+    revision::{Cluster, Revision},
 };
 use crate::cli::device::cluster::board_acls;
 
@@ -24,7 +24,7 @@ impl Board {
                 return;
             }
             Cluster::Ahead | Cluster::Diverged => {
-                self.follow_stamp();
+                self.follow_stamp(revoked);
                 self.follow_acls();
             }
         }
@@ -40,21 +40,27 @@ impl Board {
         }
     }
 
-    fn follow_stamp(&mut self) {
+    fn follow_stamp(&mut self, revoked: &BTreeSet<String>) {
         let theirs = &self.stamp.revision;
+        if theirs.forced.as_ref().is_some_and(|change| !self.record.revision.changes.contains(change)) {
+            for id in self.tokens.iter().map(|token| key_id(&token.secret_id)).filter(|id| !revoked.contains(id)) {
+                self.record.revoked.remove(&id);
+                self.record.state = State::InService;
+            }
+        }
         let own = &mut self.record.revision;
         self.record.has_outdated_settings |= own.settings != theirs.settings;
         if own.hardware != theirs.hardware {
             self.record.hardware = None;
         }
         own.merge(theirs);
-        own.settings.clone_from(&theirs.settings);
-        own.hardware.clone_from(&theirs.hardware);
+        *own = Revision { changes: own.changes.clone(), ..theirs.clone() };
         self.record.site.clone_from(&self.stamp.site);
     }
 
     /// The cluster has had everything in the record, so whatever differs now was changed on purpose.
     fn follow_acls(&mut self) {
+        self.was_current = true;
         for secret in self.all_secrets() {
             if !self.has_token(&secret) {
                 self.record.revoke(&secret);

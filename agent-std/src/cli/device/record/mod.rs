@@ -51,8 +51,8 @@ pub struct Record {
     token: Option<String>,
     /// The next token of the same hardware, until that has confirmed it.
     rotated: Option<String>,
-    /// The token of new hardware, until it has been delivered.
-    spare: Option<String>,
+    /// The tokens of replacements that have not ended. Each may be on other hardware.
+    spares: Vec<String>,
     /// The key IDs of the tokens that must never work again.
     revoked: BTreeSet<String>,
     revision: Revision,
@@ -76,7 +76,7 @@ pub enum State {
 impl Record {
     /// Returns the secrets of the tokens that must work, the current one first.
     pub fn secrets(&self) -> impl Iterator<Item = &String> {
-        self.token.iter().chain(&self.rotated).chain(&self.spare).filter(|secret| !self.is_revoked(secret))
+        self.token.iter().chain(&self.rotated).chain(&self.spares).filter(|secret| !self.is_revoked(secret))
     }
 
     /// Whether a token with this secret must work.
@@ -101,7 +101,7 @@ impl Record {
 
     /// Whether a replacement has begun, and has not ended.
     pub fn has_spare(&self) -> bool {
-        self.spare.is_some()
+        !self.spares.is_empty()
     }
 
     /// Returns the settings, unless they are unknown or outdated.
@@ -121,7 +121,7 @@ impl Record {
     fn revoke(&mut self, secret: &str) {
         self.revoked.insert(key_id(secret));
         self.rotated.take_if(|own| own == secret);
-        self.spare.take_if(|own| own == secret);
+        self.spares.retain(|own| own != secret);
     }
 
     /// Returns the record of a new board with this name. Only the past of the name stays.

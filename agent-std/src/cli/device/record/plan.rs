@@ -5,7 +5,6 @@ use agent_base::{
     text::uuid,
 };
 use agent_embedded::update::RELEASE;
-use agent_health::registration::UNREGISTERED;
 
 use super::{
     Record, State,
@@ -61,9 +60,8 @@ impl Registry {
     /// Checks that the board takes settings over the air, as far as it has said, and that it will with its record's.
     pub fn check_air(&self, record: &Record) -> Result<(), Error> {
         let name = &record.name;
-        let has_registered = !self.nodes.is_new(name) && self.nodes.meta(name, UNREGISTERED).is_none();
         let lacks_key = record.current_settings().is_some_and(|settings| settings.update_keys.is_empty());
-        if lacks_key || has_registered && self.nodes.meta(name, RELEASE).is_none() {
+        if lacks_key || self.nodes.has_registered(name) && self.nodes.meta(name, RELEASE).is_none() {
             return Err(Error::CableOnly(name.clone()));
         }
         Ok(())
@@ -87,13 +85,21 @@ impl Registry {
         let record = &mut board.record;
         if intent != Intent::Add && record.current_settings().is_none() && before.is_admitted() {
             context.complain(&format!(
-                "Warning: the current settings of {name} are not in this cluster directory. It may lose those that this \
+                "Warning: the current settings of {name} are not in this cluster directory. It loses those that this \
                  command does not name, such as its update keys"
             ));
         }
         let image = self.edit_settings(record, edit, &secret)?;
         if record.current_settings() != before.current_settings() || record.wifi_password != before.wifi_password {
             record.revision.settings = Some(record.revision.advance());
+        }
+        let has_other_network =
+            before.settings.as_ref().zip(record.settings.as_ref()).is_some_and(|(old, new)| old.wifi != new.wifi);
+        if has_other_network && edit.wifi_password.is_none() && edit.image.is_none() && !record.wifi_password.is_empty()
+        {
+            context.complain(
+                "Warning: the Wi-Fi password stays. -wifi-password-file changes it, and is empty for an open network",
+            );
         }
         self.check_site(&board)?;
         self.defaults()?.warn_of_servers(context)?;
@@ -136,7 +142,8 @@ impl Registry {
                     let site = self.nodes.meta(name, META).map(str::to_ascii_lowercase);
                     record.site = site.filter(|site| self.roles.contains_key(&role_name(site))).or(record.site.take());
                 }
-                &mut record.spare
+                record.spares.push(uuid());
+                &mut record.spares.last().cloned()
             }
         };
         let secret = token.get_or_insert_with(uuid).clone();
@@ -146,6 +153,11 @@ impl Registry {
 
     /// Applies the edit to a record, and returns its image.
     fn edit_settings(&mut self, record: &mut Record, edit: &Edit, secret: &str) -> Result<Vec<u8>, Error> {
+        // Outdated settings may even be those of another customer's board with this name.
+        if record.has_outdated_settings {
+            record.settings = None;
+            record.wifi_password.clear();
+        }
         let before = record.settings.take().unwrap_or_default();
         let mut settings = edit.apply(&before)?;
         if !settings.name.trim().is_empty() && !settings.name.trim().eq_ignore_ascii_case(&record.name) {

@@ -51,6 +51,8 @@ pub struct Board {
     pub tokens: Vec<AclToken>,
     pub(super) policy: Option<AclPolicy>,
     pub(super) stamp: Stamp,
+    /// Whether the cluster had all changes of the record when both were read.
+    pub(super) was_current: bool,
     /// The index of the stamp's key, or 0 if there is none. `None`: the user's token may not read it.
     pub(super) stamp_index: Option<u64>,
 }
@@ -127,13 +129,24 @@ impl Registry {
             stored,
             stamp,
             stamp_index,
+            was_current: false,
         };
         if board.stored.state == State::Absent
             && let Some(node) = self.nodes.found(name).node
         {
             node.clone_into(&mut board.record.name);
         }
+        // A token whose policy was renamed or exchanged is only found by its secret.
+        for secret in board.stored.secrets() {
+            if !board.has_token(secret) && !self.is_revoked(&board.stored, secret) {
+                board.tokens.extend(board_acls::find_token(&self.acls, client, name, secret)?);
+            }
+        }
         board.follow(&self.revoked);
+        // A board that has registered is in service, even if the command that added it was killed.
+        if board.record.state == State::Adding && board.was_current && self.nodes.has_registered(name) {
+            board.record.state = State::InService;
+        }
         Ok(board)
     }
 
@@ -161,7 +174,7 @@ impl Board {
         self.revoke_all_but(Some(secret));
         self.record.token = Some(secret.to_owned());
         self.record.rotated = None;
-        self.record.spare = None;
+        self.record.spares.clear();
     }
 
     /// Notes that the board runs with this token. Returns whether that ends a rotation.

@@ -108,15 +108,23 @@ impl Restore {
         selection: &Selection,
     ) -> Result<(), Error> {
         if selection.consent == Consent::Force {
+            if board.stored.token.is_some() {
+                board.record.clone_from(&board.stored);
+            }
             return Ok(());
         }
         let name = board.record.name.clone();
+        if board.stored.is_admitted() && board.record.state == State::Removed {
+            context.say(&format!(
+                "{name} was removed in the web UI or elsewhere. `device restore -force {name}` undoes that"
+            ));
+        }
         let valid = board.valid_tokens().count();
         let has_revoked = valid < board.tokens.len();
         // A removal deletes the policy last.
         let has_remnants = board.record.state == State::Removed && valid == 0 && board.policy.is_some();
         if !self.is_dry && !board.record.revoked.is_empty() {
-            registry.save_revocations(board)?;
+            registry.save_followed(board)?;
         }
         if !self.is_dry && has_remnants {
             registry.delete_node(&name)?;
@@ -220,6 +228,11 @@ impl Restore {
         }
         if board.lacks_token() && selection.consent < Consent::Admit {
             report.waiting.push(name);
+            // The tokens that it has must not keep the snapshot's site meanwhile.
+            if !self.is_dry && !board.tokens.is_empty() {
+                board.standing = Standing::Lost;
+                registry.save(board)?;
+            }
             return Ok(());
         }
         if selection.is_named {
@@ -261,7 +274,7 @@ impl Restore {
             record.state = State::InService;
         }
         record.revision.merge(&board.stamp.revision);
-        record.revision.advance();
+        record.revision.forced = Some(record.revision.advance());
         board.standing = Standing::Clear;
         Ok(())
     }
@@ -280,7 +293,7 @@ pub fn before_snapshot(context: &mut Context<'_>, access: &Access) {
         }
         let mut registry = Registry::lock(access)?;
         for name in all.boards.keys() {
-            failures.extend(registry.board(name).and_then(|mut board| registry.write_record(&mut board)).err());
+            failures.extend(registry.board(name).and_then(|mut board| registry.save_followed(&mut board)).err());
         }
         Ok(())
     });

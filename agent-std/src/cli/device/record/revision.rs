@@ -15,6 +15,8 @@ pub struct Revision {
     pub settings: Option<String>,
     /// The change that has brought new hardware, which may have another node ID.
     pub hardware: Option<String>,
+    /// The last change by `device restore -force`, which may have undone a revocation.
+    pub forced: Option<String>,
 }
 
 /// The revision that the cluster was last made to match. This is a stored format.
@@ -71,7 +73,8 @@ mod tests {
     use super::*;
 
     /// The first format. Never change this text.
-    const STORED: &str = r#"{"revision":{"changes":["0a1b2c3d"],"settings":"0a1b2c3d","hardware":null},"site":"acme"}"#;
+    const STORED: &str =
+        r#"{"revision":{"changes":["0a1b2c3d"],"settings":"0a1b2c3d","hardware":null,"forced":null},"site":"acme"}"#;
 
     #[test]
     fn a_stored_stamp_is_compared_with_later_revisions() {

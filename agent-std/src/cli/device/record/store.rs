@@ -58,7 +58,15 @@ impl Store {
     /// Opens the directory for writing, once no other command writes.
     pub fn lock(cluster: &Path) -> Result<Self, Error> {
         let lock = lock(&folder::boards(cluster).join(".lock"))?;
-        Ok(Store { lock: Some(lock), ..Store::open(cluster)? })
+        let mut store = Store { lock: Some(lock), ..Store::open(cluster)? };
+        // If a record cannot be read or written, the file stays, and still counts.
+        if !store.revoked.is_empty()
+            && store.revoked.keys().try_for_each(|name| store.write(&store.read(name)?)).is_ok()
+        {
+            delete(&cluster.join(REVOKED))?;
+            store.revoked.clear();
+        }
+        Ok(store)
     }
 
     /// Exchanges the lock of the directory for one of a single board.
@@ -107,7 +115,7 @@ impl Store {
     }
 
     /// Writes a record durably. One that says nothing takes the board's directory with it.
-    pub(super) fn write(&mut self, record: &Record) -> Result<(), Error> {
+    pub(super) fn write(&self, record: &Record) -> Result<(), Error> {
         debug_assert!(self.lock.is_some());
         let path = self.path(&record.name);
         if record.state == State::Absent && record.revoked.is_empty() {
@@ -118,13 +126,7 @@ impl Store {
         }
         create_parent(&path)?;
         let text = serde_json::to_string_pretty(record).expect("the keys of its maps are text") + "\n";
-        write(&path, &text)?;
-        if self.revoked.remove(&record.name.to_ascii_lowercase()).is_none() {
-            return Ok(());
-        }
-        let path = self.cluster.join(REVOKED);
-        let lines = self.revoked.iter().flat_map(|(name, ids)| ids.iter().map(move |id| format!("{id} {name}\n")));
-        if self.revoked.is_empty() { delete(&path) } else { write(&path, &lines.collect::<String>()) }
+        write(&path, &text)
     }
 }
 
@@ -209,8 +211,7 @@ mod tests {
     fn revocations_of_0_3_move_into_their_records() {
         let cluster = tempfile::tempdir().unwrap();
         fs::write(cluster.path().join(REVOKED), STORED).unwrap();
-        let mut store = Store::lock(cluster.path()).unwrap();
-        store.write(&store.read("pump 1").unwrap()).unwrap();
+        Store::lock(cluster.path()).unwrap();
         assert!(!cluster.path().join(REVOKED).exists());
         let store = Store::open(cluster.path()).unwrap();
         assert_eq!(store.names().unwrap(), ["pump 1".to_owned()].into());

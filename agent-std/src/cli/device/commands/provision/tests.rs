@@ -58,7 +58,7 @@ fn node_metadata_comes_from_the_file_the_table_and_flags() {
     let common = r#"{"meta": {"floor": 1, "site": "old"}, "services": [{"name": "door", "port": 80}]}"#;
     let provision = |flag| run_with(Product::Lictor, &["device", "provision", &each, &out, flag, "-"], &[], common);
     let ran = provision("-node-meta=site:farm:2");
-    assert_eq!((ran.code, ran.err.lines().count()), (0, 1), "{ran:?}");
+    assert_eq!((ran.code, ran.err.lines().count()), (0, 2), "{ran:?}");
     assert!(ran.err.contains("line 2 binds no token to a site"), "{ran:?}");
     for (image, meta) in [
         ("images/north.img", serde_json::json!({"floor": "1", "room": "Küche", "site": "farm:2"})),
