@@ -383,6 +383,9 @@ fn a_real_board_is_flashed_by_its_tool() {
         run(
             "(cd /usr/local/share/lictor/firmware && sha256sum *.elf > SHA256SUMS) && lictor device provision oven -out=oven.img",
         ),
+        run(
+            "echo 'test $1 != read || { cat oven.img; cat /dev/zero; } | head -c 1024 > $last' >> /usr/local/bin/probe-rs",
+        ),
         run("fails '-cable' lictor device set oven -node-meta=room:attic"),
         run(
             "fails 'has not joined' lictor device set oven -node-meta=room:attic -board=nucleo-h743zi -timeout=1s >said",

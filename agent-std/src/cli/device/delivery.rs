@@ -66,10 +66,10 @@ impl Request<'_> {
         let mut registry = Registry::lock(self.access)?;
         let mut change = self.plan(context, &mut registry, &self.edit)?;
         if self.intent == Intent::Rotate {
-            registry.check_air(&change.board.record)?;
+            registry.check_air(&change.planned)?;
         }
         let written = registry
-            .save(&mut change.board)
+            .begin(&mut change)
             .and_then(|()| output::write(context, Some(&registry), &[(path, &change.image)]));
         if let Err(cause) = written {
             return Err(registry.revert(&[change], cause));
@@ -84,11 +84,11 @@ impl Request<'_> {
     pub fn over_the_air(&self, context: &mut Context<'_>, options: Options) -> Outcome {
         let mut registry = Registry::lock(self.access)?;
         let mut change = self.plan(context, &mut registry, &self.edit)?;
-        let name = change.board.record.name.clone();
+        let name = change.planned.name.clone();
         registry.check_air(&change.before)?;
-        self.check_mode(&registry, &change.board.record)?;
+        self.check_mode(&registry, &change.planned)?;
         let mut parcel = Outgoing::new("the new image", change.image.clone(), None)?;
-        if let Err(cause) = registry.save(&mut change.board) {
+        if let Err(cause) = registry.begin(&mut change) {
             return Err(registry.revert(&[change], cause).into());
         }
         parcel.add_tokens(&change.board.tokens);
@@ -126,7 +126,7 @@ impl Request<'_> {
             model.check_has_wifi()?;
         }
         let hardware = Hardware::find(context, model, cable.port.as_deref())?;
-        let has_wifi = is_known && record.settings.as_ref().is_some_and(|settings| !settings.wifi.is_empty());
+        let has_wifi = is_known && record.current_settings().is_some_and(|settings| !settings.wifi.is_empty());
         if !has_wifi && image.is_none() && (names_wifi || hardware.model.needs_wifi()) {
             let name = wifi.take().or_else(|| Some(fields.get("wifi")?.as_str()?.to_owned()));
             let network = hardware::ask_for_wifi(context, name, wifi_password.take())?;
@@ -148,7 +148,7 @@ impl Request<'_> {
         let emulator = self.emulator();
         let mut registry = Registry::lock(self.access)?;
         let mut change = self.plan(context, &mut registry, &self.edit_for(model)?)?;
-        let record = &mut change.board.record;
+        let record = &mut change.planned;
         record.hardware = if model.is_emulated() { None } else { Some(model.kind.clone()) };
         let name = record.name.clone();
         let advice = hardware.advice(record.settings.as_ref().map_or("", |settings| &settings.wifi));
@@ -175,7 +175,7 @@ impl Request<'_> {
         };
 
         let written = registry
-            .save(&mut change.board)
+            .begin(&mut change)
             .and_then(|()| output::write(context, Some(&registry), &[(&path.display().to_string(), &change.image)]));
         if let Err(cause) = written {
             return Err(registry.revert(&[change], cause));
@@ -255,7 +255,7 @@ impl Request<'_> {
     fn plan(&self, context: &mut Context<'_>, registry: &mut Registry, edit: &Edit) -> Result<Change, Error> {
         let board = registry.board(&self.name)?;
         let change = registry.plan(context, &self.name, board, self.intent, edit)?;
-        output::warn(context, &self.name, &change.image, Some(&change.board.record));
+        output::warn(context, &self.name, &change.image, Some(&change.planned));
         Ok(change)
     }
 

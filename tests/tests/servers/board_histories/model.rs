@@ -108,14 +108,14 @@ impl User {
         let is_same_hardware = matches!(task, Task::Set | Task::Rotate);
         let provision = format!("device provision -remote {flag} {flags} {name}");
         // Each order takes seconds, so the short form has no step over the air.
-        let lines = match self.rng.below(if is_same_hardware && is_long() { 8 } else { 6 }) {
+        let lines = match self.rng.below(if is_same_hardware && is_long() { 10 } else { 6 }) {
             0 if task != Task::Rotate => vec![format!("{provision} -out=flashed")],
             1 if task != Task::Rotate => vec![format!("device setup {flag} {CABLE} {flags} {name}")],
             2 if task == Task::Set || task == Task::Replace => {
                 vec![format!("device {verb} {name} {flags} -out=flashed")]
             }
-            6 => vec![format!("device {verb} {name} {flags} {AIR}")],
-            7 => vec![format!("{provision} -out={name}.img"), format!("device configure {name}.img {AIR}")],
+            6 | 7 => vec![format!("device {verb} {name} {flags} {AIR}")],
+            8 | 9 => vec![format!("{provision} -out={name}.img"), format!("device configure {name}.img {AIR}")],
             _ => vec![format!("device {verb} {name} {flags} {CABLE}")],
         };
         if task == Task::Add {
@@ -124,6 +124,8 @@ impl User {
         }
         board.facts.allow(&named);
         let mut hardware = if is_same_hardware { board.hardware.clone().unwrap() } else { Hardware::new(self.step) };
+        let old_roles =
+            board.hardware.as_ref().and_then(|old| Some(self.token(old.settings().token)?["Roles"].clone()));
         let mut earlier_tokens = board.tokens.clone();
         for line in &lines {
             let kill = self.draw_kill();
@@ -133,12 +135,17 @@ impl User {
                     board.hardware = Some(hardware.clone());
                 }
                 let is_flashed = !hardware.image.is_empty();
-                if is_flashed {
+                if is_flashed && task != Task::Replace {
                     check(self.token(hardware.settings().token).is_some(), || format!("{name} has got a dead token"))?;
                 }
                 // The user may go on with something else, as long as the old hardware is in service.
                 if (is_same_hardware || task == Task::Replace && !is_flashed) && self.rng.below(2) == 0 {
                     return Ok(());
+                }
+                if task == Task::Replace
+                    && let Some(token) = self.token(board.hardware.as_ref().unwrap().settings().token)
+                {
+                    check(Some(&token["Roles"]) == old_roles.as_ref(), || format!("the old {name} has moved"))?;
                 }
                 earlier_tokens.clone_from(&board.tokens);
                 end = self.run_with(line, None, board, &mut hardware)?;

@@ -275,7 +275,7 @@ pub(crate) fn commands(context: &mut Context<'_>, request: &Request<'_>) -> Resu
         && let [(image, address)] = images[..]
     {
         let board = only_settings::Board { chip: &name, port: request.port, is_printed: request.is_printed };
-        return Ok(board.write(tool, &format!("{address:#x}"), image));
+        return Ok(board.beside_firmware(context, tool, address as u32, image)?);
     }
     let commands = match tool {
         Tool::ProbeRs(_) => probe_rs(&name, &firmware, &images),

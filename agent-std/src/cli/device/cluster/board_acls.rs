@@ -137,11 +137,14 @@ pub fn linked(token: &AclToken, policy: &str, roles: &[String]) -> AclToken {
     linked
 }
 
-/// Whether [`linked`] would change nothing.
-pub fn is_linked(token: &AclToken, policy: &str, site: Option<&str>) -> bool {
-    token.policies.iter().flatten().any(|link| link.id == policy)
-        && token.roles.iter().flatten().any(|link| is_role_name(&link.name))
-        && sites(token).eq(site)
+/// Whether a token has any policy.
+pub fn has_policies(token: &AclToken) -> bool {
+    token.policies.as_ref().is_some_and(|links| !links.is_empty())
+}
+
+/// Whether a token has a policy, and the roles of a board at this site.
+pub fn is_linked(token: &AclToken, site: Option<&str>) -> bool {
+    has_policies(token) && token.roles.iter().flatten().any(|link| is_role_name(&link.name)) && sites(token).eq(site)
 }
 
 fn put<T: Serialize + DeserializeOwned>(client: &Client, path: &str, object: T) -> Result<T, ClientError> {

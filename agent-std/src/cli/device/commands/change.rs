@@ -95,7 +95,7 @@ fn routes() -> [Arg; 4] {
         flags::text("key", "file", "Send the settings over the air, signed with this private key from `device key`."),
         flags::switch(
             "cable",
-            "Write the settings to the board on USB. Its firmware stays, unless you pass -firmware.",
+            "Write the settings to the board on USB, which must be this one. Its firmware stays, unless you pass -firmware.",
         ),
         flags::advanced(flags::text(
             "watch",

@@ -17,7 +17,7 @@ use crate::cli::{
     device::{
         cable::port,
         cluster::remote,
-        error::Error,
+        error::{self, Error},
         image::{
             dialog,
             settings::{self, Input},
@@ -135,7 +135,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let has_own_cluster = !matches.contains_id("cluster") && Server::of_user(context).is_some();
     if wants_cluster || has_own_cluster && !rows.iter().any(Row::stands_alone) {
         let mut registry = Registry::lock(&Access::required(context, matches)?)?;
-        return Ok(with_records(context, &mut registry, rows, intent, &target)?);
+        return with_records(context, &mut registry, rows, intent, &target);
     }
     Ok(without_records(context, &rows, &target)?)
 }
@@ -193,7 +193,7 @@ fn with_records(
     mut rows: Vec<Row>,
     intent: Intent,
     target: &Target,
-) -> Result<(), Error> {
+) -> Outcome {
     let mut changes = Vec::new();
     for row in &mut rows {
         let path = target.path(row);
@@ -206,7 +206,7 @@ fn with_records(
         );
     }
     let images: Vec<Vec<u8>> = changes.iter().map(|change| change.image.clone()).collect();
-    let begun = changes.iter_mut().try_for_each(|change| registry.save(&mut change.board));
+    let begun = changes.iter_mut().try_for_each(|change| registry.begin(change));
     let delivered = match (begun, target) {
         (Ok(()), Target::Port(_)) => {
             registry.during(&mut changes[0], || target.deliver(context, None, &rows, &images))?
@@ -214,21 +214,21 @@ fn with_records(
         (begun, _) => begun.and_then(|()| target.deliver(context, Some(registry), &rows, &images)),
     };
     delivered.map_err(|cause| registry.revert(&changes, cause))?;
-    for (change, row) in changes.iter_mut().zip(&rows) {
-        let name = &change.board.record.name;
+    if !registry.nodes.can_expect() {
+        context.complain("Warning: until all servers run Lictor 0.2, a board is only listed after it has joined");
+    }
+    error::all(changes.iter_mut().zip(&rows).map(|(change, row)| {
+        registry.commit(context, change)?;
+        let name = &change.planned.name;
         let done = if change.before.admits(&change.secret) {
             format!("{name} keeps its token")
         } else {
             format!("Created the token of {name}")
         };
         context.say(&format!("{done}, with the policy {}", agent_base::board_token::policy_name(name)));
-        registry.commit(context, change)?;
         registry.report_site(context, &change.before, &change.board.record, &row.edit.site);
-    }
-    if !registry.nodes.can_expect() {
-        context.complain("Warning: until all servers run Lictor 0.2, a board is only listed after it has joined");
-    }
-    Ok(())
+        Ok(())
+    }))
 }
 
 /// Plans the change of one board, whose image goes to the file `out`.
@@ -276,7 +276,7 @@ fn plan(
         edit.wifi_password.get_or_insert_default();
     }
     let change = registry.plan(context, &name, board, intent, edit)?;
-    let record = &change.board.record;
+    let record = &change.planned;
     if intent == Intent::Rotate {
         registry.check_air(record)?;
     }

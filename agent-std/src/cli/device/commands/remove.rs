@@ -84,7 +84,7 @@ fn revoke(context: &mut Context<'_>, registry: &mut Registry, name: &str) -> Res
     if registry.access.directory.is_none() {
         context.complain(&format!(
             "Warning: no cluster directory has recorded this, so {name} can return if the servers lose their data. Repeat \
-             the command with -cluster"
+             the command where its record can be written, if need be with -cluster"
         ));
     }
     Ok(was_there)

@@ -47,7 +47,7 @@ pub(crate) const SPEC: Spec = Spec {
                 flags::switch("dry-run", "Only print what would be done."),
                 flags::switch(
                     "force",
-                    "The record of NAME, or the IMAGE, is right whatever the cluster says. This undoes a removal.",
+                    "Admit the board NAME, or the token in IMAGE, even if it was removed, or another computer disagrees.",
                 ),
             ])
         },

@@ -19,7 +19,6 @@ use crate::cli::{
 impl Registry {
     /// Writes the record, and changes the cluster.
     pub fn save(&mut self, board: &mut Board) -> Result<(), Error> {
-        let new_spare = board.record.spares.last().filter(|secret| !board.stored.admits(secret)).cloned();
         self.save_revocations(board)?;
         if board.standing == Standing::Conflict {
             return Err(Error::Conflict(board.record.name.clone()));
@@ -29,7 +28,7 @@ impl Registry {
         }
         // The board connects as soon as it has a token, so the node comes first.
         self.write_node(board)?;
-        self.write_acls(board, new_spare.as_ref())?;
+        self.write_acls(board)?;
         self.write_stamp(board)
     }
 
@@ -138,19 +137,23 @@ impl Registry {
         }
     }
 
-    /// Of the missing tokens of a lost board, it only creates the `new_spare`.
-    fn write_acls(&mut self, board: &mut Board, new_spare: Option<&String>) -> Result<(), Error> {
+    fn write_acls(&mut self, board: &mut Board) -> Result<(), Error> {
         let client = &self.access.client;
         let roles = board_acls::roles_for(client, &mut self.roles, board.record.site.as_deref())?;
         let policy = board_acls::write_policy(client, &board.record.name, board.policy.clone(), &board.record.rules)?;
-        board.policy = Some(policy.clone());
+        let had_policy = board.policy.replace(policy.clone()).is_some();
         let record = &board.record;
-        let is_wanted = |secret: &&String| board.standing == Standing::Clear || new_spare == Some(secret);
-        let missing = record.secrets().filter(is_wanted).filter(|secret| !board.has_token(secret));
-        let new = missing.map(|secret| AclToken { secret_id: secret.clone(), ..AclToken::default() });
-        let mut tokens: Vec<AclToken> = board.tokens.iter().rev().cloned().chain(new).collect();
+        let mut tokens: Vec<AclToken> = board.tokens.iter().rev().cloned().collect();
+        if board.standing == Standing::Clear {
+            let missing = record.secrets().filter(|secret| !board.has_token(secret));
+            tokens.extend(missing.map(|secret| AclToken { secret_id: secret.clone(), ..AclToken::default() }));
+        }
         for token in &mut tokens {
             let mut wanted = board_acls::linked(token, &policy.id, &roles);
+            // The user may have exchanged the policy for a narrower one.
+            if had_policy && board_acls::has_policies(token) {
+                wanted.policies.clone_from(&token.policies);
+            }
             wanted.description = board.description_of(token);
             if wanted != *token {
                 *token = board_acls::write_token(client, &record.name, &wanted)?;
@@ -197,12 +200,11 @@ impl Board {
     /// Whether the tokens and the policy match the record of an admitted board.
     pub fn has_its_rights(&self) -> bool {
         let record = &self.record;
-        let Some(policy) = self.policy.as_ref().filter(|policy| policy.rules == record.rules) else { return false };
         let is_right = |token: &AclToken| {
-            board_acls::is_linked(token, &policy.id, record.site.as_deref())
-                && token.description == self.description_of(token)
+            board_acls::is_linked(token, record.site.as_deref()) && token.description == self.description_of(token)
         };
-        !self.lacks_token() && self.valid_tokens().all(is_right)
+        let has_rules = self.policy.as_ref().is_some_and(|policy| policy.rules == record.rules);
+        has_rules && !self.lacks_token() && self.valid_tokens().all(is_right)
     }
 
     /// The description marks a rotation for commands without the record. Otherwise the user may change it.

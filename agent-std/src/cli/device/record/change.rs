@@ -1,11 +1,12 @@
 //! The steps of a change that comes with an image.
 //!
 //! ```text
-//! plan ──▶ save ─▶ (the image is delivered) ─▶ commit
+//! plan ─▶ begin ─▶ (the image is delivered) ─▶ commit
 //!           └────────── on failure ──────────▶ revert
 //! ```
 //!
-//! Only `commit` revokes a token that existed before, so a command that fails or is killed locks no board out.
+//! Only `commit` revokes a token that existed before, or moves one to another site. So a command that fails or is
+//! killed locks no board out.
 
 use super::{
     Record, State,
@@ -38,6 +39,7 @@ impl Intent {
 pub struct Change {
     pub board: Board,
     pub before: Record,
+    pub planned: Record,
     pub intent: Intent,
     /// The token in the image.
     pub secret: String,
@@ -45,6 +47,21 @@ pub struct Change {
 }
 
 impl Registry {
+    /// Writes what the board needs as soon as it has the image. New hardware needs nothing before the commit.
+    pub fn begin(&mut self, change: &mut Change) -> Result<(), Error> {
+        let Change { board, before, planned, intent, .. } = change;
+        match intent {
+            Intent::Add => board.record.clone_from(planned),
+            Intent::Set | Intent::Rotate => board.record = Record { site: before.site.clone(), ..planned.clone() },
+            Intent::Replace | Intent::ReplaceLive if before.state == State::Absent => return Ok(()),
+            Intent::Replace | Intent::ReplaceLive => return self.save_followed(board),
+        }
+        if !planned.has_settings_of(before) {
+            board.record.revision.settings = Some(board.record.revision.advance());
+        }
+        self.save(board)
+    }
+
     /// Runs a slow `delivery`, during which other commands can change other boards, or remove this one.
     pub fn during<T>(&mut self, change: &mut Change, delivery: impl FnOnce() -> T) -> Result<T, Error> {
         let name = change.board.record.name.clone();
@@ -58,28 +75,41 @@ impl Registry {
 
     /// Ends a change whose image was delivered.
     pub fn commit(&mut self, context: &mut Context<'_>, change: &mut Change) -> Result<(), Error> {
-        let Change { board, before, intent, secret, .. } = change;
+        let Change { board, before, planned, intent, secret, .. } = change;
         let name = board.record.name.clone();
-        if !board.record.admits(secret) {
+        let is_wanted = if intent.is_replacement() {
+            board.record.state == before.state || board.record.is_admitted()
+        } else {
+            board.record.admits(secret)
+        };
+        if !is_wanted {
             self.save_followed(board)?;
             return Err(
                 format!("{name} was removed or replaced while this command ran, so its new settings are void").into()
             );
         }
-        if board.standing == Standing::Lost {
-            board.standing = Standing::Clear;
+        if planned.site != before.site {
+            board.record.site.clone_from(&planned.site);
         }
         let may_run = intent.is_replacement()
             && (self.nodes.is_alive(&name) || remote::is_live(&self.access.client, &name).unwrap_or(true));
         if intent.is_replacement() {
             board.keep_only(secret);
+            if !board.record.has_settings_of(planned) {
+                board.record.revision.settings = Some(board.record.revision.advance());
+            }
+            board.record.copy_settings(planned);
+            board.record.change_rules(before, planned);
             // A running board with a token that was made by hand may get the image over the air, which needs its node.
-            if before.token.is_some() || !may_run {
+            if before.state != State::Absent || !may_run {
                 board.record.revision.hardware = Some(board.record.revision.advance());
             }
         }
         board.record.state = State::InService;
         self.save(board)?;
+        if board.standing == Standing::Lost {
+            return Err(Error::Lost(name));
+        }
 
         if before.valid_token().is_some_and(|old| board.record.is_revoked(old)) {
             context.say(&format!("Deleted the old token of {name}"));
@@ -89,7 +119,7 @@ impl Registry {
                 "The old token of {name} holds until `device configure` or `device rotate` has delivered the new one"
             ));
         }
-        if intent.is_replacement() && before.token.is_none() {
+        if intent.is_replacement() && before.state == State::Absent {
             context.complain(&format!(
                 "Warning: no old token of {name} was found. If it has one that was made by hand, delete that yourself"
             ));
@@ -129,32 +159,63 @@ impl Registry {
         }
     }
 
-    fn revert_one(&mut self, Change { before, intent, secret, .. }: &Change) -> Result<(), Error> {
+    /// What others have changed in the meantime stays.
+    fn revert_one(&mut self, Change { before, planned, intent, secret, .. }: &Change) -> Result<(), Error> {
         let mut board = self.board(&before.name)?;
-        // The change has never reached the record, or the board was removed or changed elsewhere since.
-        if !board.record.admits(secret) || board.record.revision != board.stored.revision {
-            return self.save_followed(&mut board);
+        let record = &mut board.record;
+        // The change has never reached the record, or the board was removed since.
+        if !record.admits(secret) {
+            return Ok(());
         }
-        let Record { revoked, revision, .. } = board.record;
-        board.record = Record { revoked, revision, ..before.clone() };
-        board.record.revision.settings.clone_from(&before.revision.settings);
-        board.record.revision.advance();
         if !before.admits(secret) {
-            board.record.revoke(secret);
+            record.revoke(secret);
         }
-        if before.is_admitted() {
-            return self.save(&mut board);
+        if *intent == Intent::Add && !before.is_admitted() {
+            return self.discard(board, before);
         }
-        if *intent != Intent::Add || board.valid_tokens().next().is_some() {
-            return self.save_revocations(&mut board);
+        if record.has_settings_of(planned) {
+            record.copy_settings(before);
+            record.revision.settings.clone_from(&before.revision.settings);
+            record.revision.advance();
         }
-        board.record.state = State::Removed;
+        record.change_rules(planned, before);
+        record.state = before.state;
+        self.save(&mut board)
+    }
+
+    /// Removes a board that was never added, and puts back the record that its name had `before`.
+    fn discard(&mut self, mut board: Board, before: &Record) -> Result<(), Error> {
+        let Record { revoked, revision, .. } = board.record;
+        board.record = Record { revoked, revision, state: State::Removed, ..before.clone() };
         self.save_revocations(&mut board)?;
-        self.delete_node(&before.name)?;
-        self.delete_policy(&mut board)?;
+        // Another computer may have added a board with this name at the same time.
+        if board.tokens.is_empty() {
+            self.delete_node(&before.name)?;
+            self.delete_policy(&mut board)?;
+        }
         if before.state == State::Absent {
             board.record = before.clone();
         }
         self.write_record(&mut board)
+    }
+}
+
+impl Record {
+    fn has_settings_of(&self, other: &Record) -> bool {
+        self.current_settings() == other.current_settings() && self.wifi_password == other.wifi_password
+    }
+
+    fn copy_settings(&mut self, from: &Record) {
+        self.settings.clone_from(&from.settings);
+        self.wifi_password.clone_from(&from.wifi_password);
+        self.has_outdated_settings = from.has_outdated_settings;
+        self.hardware.clone_from(&from.hardware);
+    }
+
+    /// Changes the rules, unless somebody has edited them in the meantime.
+    fn change_rules(&mut self, from: &Record, to: &Record) {
+        if self.rules == from.rules {
+            self.rules.clone_from(&to.rules);
+        }
     }
 }

@@ -26,6 +26,8 @@ impl Board {
             Cluster::Ahead | Cluster::Diverged => {
                 self.follow_stamp(revoked);
                 self.follow_acls();
+                // The token may have been replaced there, so `device restore -force` must not bring it back from here.
+                self.record.token = self.record.valid_token().cloned();
             }
         }
         let record = &mut self.record;

@@ -51,8 +51,6 @@ pub struct Record {
     token: Option<String>,
     /// The next token of the same hardware, until that has confirmed it.
     rotated: Option<String>,
-    /// The tokens of replacements that have not ended. Each may be on other hardware.
-    spares: Vec<String>,
     /// The key IDs of the tokens that must never work again.
     revoked: BTreeSet<String>,
     revision: Revision,
@@ -76,7 +74,7 @@ pub enum State {
 impl Record {
     /// Returns the secrets of the tokens that must work, the current one first.
     pub fn secrets(&self) -> impl Iterator<Item = &String> {
-        self.token.iter().chain(&self.rotated).chain(&self.spares).filter(|secret| !self.is_revoked(secret))
+        self.token.iter().chain(&self.rotated).filter(|secret| !self.is_revoked(secret))
     }
 
     /// Whether a token with this secret must work.
@@ -99,11 +97,6 @@ impl Record {
         self.rotated.is_some()
     }
 
-    /// Whether a replacement has begun, and has not ended.
-    pub fn has_spare(&self) -> bool {
-        !self.spares.is_empty()
-    }
-
     /// Returns the settings, unless they are unknown or outdated.
     pub fn current_settings(&self) -> Option<&Input> {
         if self.has_outdated_settings { None } else { self.settings.as_ref() }
@@ -121,7 +114,6 @@ impl Record {
     fn revoke(&mut self, secret: &str) {
         self.revoked.insert(key_id(secret));
         self.rotated.take_if(|own| own == secret);
-        self.spares.retain(|own| own != secret);
     }
 
     /// Returns the record of a new board with this name. Only the past of the name stays.

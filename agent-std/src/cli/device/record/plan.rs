@@ -42,6 +42,7 @@ impl Registry {
     pub fn check(&self, board: &Board, intent: Intent) -> Result<(), Error> {
         let record = &board.record;
         let name = record.name.clone();
+        self.check_idle(&name)?;
         let is_free = self.is_free(board)?;
         match intent {
             _ if board.standing == Standing::Conflict => Err(Error::Conflict(name)),
@@ -83,16 +84,19 @@ impl Registry {
             self.take_settings(&mut board.record, image)?;
         }
         let record = &mut board.record;
-        if intent != Intent::Add && record.current_settings().is_none() && before.is_admitted() {
+        if intent != Intent::Add && record.current_settings().is_none() {
             context.complain(&format!(
                 "Warning: the current settings of {name} are not in this cluster directory. It loses those that this \
                  command does not name, such as its update keys"
             ));
+            // Outdated settings may even be those of another customer's board with this name.
+            let is_remote = matches!(remote::status(&self.access.client, name), Ok(Some(_)));
+            record.settings.insert(Input::default()).convert(is_remote);
+            record.wifi_password.clear();
+        } else if before.state == State::Changing {
+            context.complain(&format!("Warning: the last change of {name} has not ended, and is a part of this one"));
         }
         let image = self.edit_settings(record, edit, &secret)?;
-        if record.current_settings() != before.current_settings() || record.wifi_password != before.wifi_password {
-            record.revision.settings = Some(record.revision.advance());
-        }
         let has_other_network =
             before.settings.as_ref().zip(record.settings.as_ref()).is_some_and(|(old, new)| old.wifi != new.wifi);
         if has_other_network && edit.wifi_password.is_none() && edit.image.is_none() && !record.wifi_password.is_empty()
@@ -103,7 +107,8 @@ impl Registry {
         }
         self.check_site(&board)?;
         self.defaults()?.warn_of_servers(context)?;
-        Ok(Change { board, before, intent, secret, image })
+        let planned = std::mem::replace(&mut board.record, before.clone());
+        Ok(Change { board, before, planned, intent, secret, image })
     }
 
     /// Changes only the site and the rules, of which the board itself need not know.
@@ -142,8 +147,7 @@ impl Registry {
                     let site = self.nodes.meta(name, META).map(str::to_ascii_lowercase);
                     record.site = site.filter(|site| self.roles.contains_key(&role_name(site))).or(record.site.take());
                 }
-                record.spares.push(uuid());
-                &mut record.spares.last().cloned()
+                return Ok(uuid());
             }
         };
         let secret = token.get_or_insert_with(uuid).clone();
@@ -153,11 +157,6 @@ impl Registry {
 
     /// Applies the edit to a record, and returns its image.
     fn edit_settings(&mut self, record: &mut Record, edit: &Edit, secret: &str) -> Result<Vec<u8>, Error> {
-        // Outdated settings may even be those of another customer's board with this name.
-        if record.has_outdated_settings {
-            record.settings = None;
-            record.wifi_password.clear();
-        }
         let before = record.settings.take().unwrap_or_default();
         let mut settings = edit.apply(&before)?;
         if !settings.name.trim().is_empty() && !settings.name.trim().eq_ignore_ascii_case(&record.name) {

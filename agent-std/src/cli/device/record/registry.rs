@@ -150,6 +150,15 @@ impl Registry {
         Ok(board)
     }
 
+    /// Refuses a board to which another command is delivering settings.
+    pub(super) fn check_idle(&self, name: &str) -> Result<(), Error> {
+        if self.store.as_ref().is_some_and(|store| store.is_reserved(name)) {
+            Err(Error::Busy(name.to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Returns what boards take from the cluster. It fails if the directory is not this cluster's.
     pub fn defaults(&mut self) -> Result<&mut Defaults, Error> {
         let defaults = match (self.defaults.take(), &self.access.directory) {
@@ -174,7 +183,6 @@ impl Board {
         self.revoke_all_but(Some(secret));
         self.record.token = Some(secret.to_owned());
         self.record.rotated = None;
-        self.record.spares.clear();
     }
 
     /// Notes that the board runs with this token. Returns whether that ends a rotation.

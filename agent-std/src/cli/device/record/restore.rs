@@ -108,9 +108,6 @@ impl Restore {
         selection: &Selection,
     ) -> Result<(), Error> {
         if selection.consent == Consent::Force {
-            if board.stored.token.is_some() {
-                board.record.clone_from(&board.stored);
-            }
             return Ok(());
         }
         let name = board.record.name.clone();
@@ -265,6 +262,13 @@ impl Restore {
     /// Makes the record newer than whatever the cluster says.
     fn overrule(&self, registry: &mut Registry, board: &mut Board) -> Result<(), Error> {
         let record = &mut board.record;
+        if record.token.is_none() {
+            return Err(format!(
+                "This cluster directory does not have the last token of {}. Pass the board's image",
+                record.name
+            )
+            .into());
+        }
         for id in record.token.iter().chain(&record.rotated).map(|secret| key_id(secret)) {
             if registry.revoked.remove(&id) && !self.is_dry {
                 let deleted = registry.access.client.delete(&format!("/v1/kv/{REVOKED_KEYS}{id}"), &[]);

@@ -77,6 +77,12 @@ impl Store {
         Ok(reservation)
     }
 
+    /// Whether a command has a [`Reservation`] for this board.
+    pub fn is_reserved(&self, name: &str) -> bool {
+        let file = File::open(folder::board(&self.cluster, name).join(BUSY));
+        file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    }
+
     /// Returns the names of all boards that the directory knows, in lower case.
     pub fn names(&self) -> Result<BTreeSet<String>, Error> {
         let path = folder::boards(&self.cluster);
@@ -100,9 +106,6 @@ impl Store {
     /// Returns the record of a board. Without a file, its state is [`State::Absent`].
     pub fn read(&self, name: &str) -> Result<Record, Error> {
         let path = self.path(name);
-        if self.lock.is_some() && is_locked(&path.with_file_name(BUSY)) {
-            return Err(Error::Busy(name.to_owned()));
-        }
         let mut record = match read_text(&path)? {
             Some(text) => parse(&path, &text)?,
             None => Record { format: FORMAT, name: name.to_owned(), ..Record::default() },
@@ -196,10 +199,6 @@ fn lock(path: &Path) -> Result<File, Error> {
     }
 }
 
-fn is_locked(path: &Path) -> bool {
-    File::open(path).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,9 +234,9 @@ mod tests {
         let cluster = tempfile::tempdir().unwrap();
         let reservation = Store::lock(cluster.path()).unwrap().reserve("oven").unwrap();
         let other = Store::lock(cluster.path()).unwrap();
-        assert!(matches!(other.read("Oven"), Err(Error::Busy(_))));
-        assert!(other.read("pump").is_ok());
+        assert!(other.is_reserved("Oven"));
+        assert!(!other.is_reserved("pump"));
         drop(reservation);
-        assert!(other.read("oven").is_ok());
+        assert!(!other.is_reserved("oven"));
     }
 }

@@ -222,8 +222,30 @@ impl Board<'_> {
         Ok(self.write(Tool::ProbeRs(""), &address, image))
     }
 
+    /// Returns the commands for the `address` that a firmware file names. The board may have other firmware, so it is read.
+    pub fn beside_firmware(
+        &self,
+        context: &mut Context<'_>,
+        tool: Tool,
+        address: u32,
+        image: &str,
+    ) -> Result<Vec<Command>, String> {
+        let commands = match tool {
+            Tool::Espflash(_) => {
+                let checked = self.read_flash(context, address, SECTOR).and_then(|content| check_free(&content));
+                checked.map(|()| self.write(tool, &format!("{address:#x}"), image))
+            }
+            _ => self.with_probe(context, address, room(tool, self.chip), image),
+        };
+        commands.map_err(|why| {
+            format!(
+                "Error at {address:#x}: {why}. Nothing was written, so press RESET. -firmware writes the firmware too"
+            )
+        })
+    }
+
     /// Returns the commands that write an image, and restart the board.
-    pub fn write(&self, tool: Tool, address: &str, image: &str) -> Vec<Command> {
+    fn write(&self, tool: Tool, address: &str, image: &str) -> Vec<Command> {
         if matches!(tool, Tool::Espflash(_)) {
             let mut write = self.command("espflash", "write-bin");
             write.args([address, image]);
