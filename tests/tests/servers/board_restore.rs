@@ -243,6 +243,19 @@ fn a_token_that_no_restore_has_lost_stays_deleted() -> Result<()> {
 }
 
 #[test]
+fn any_change_saves_the_removals_in_the_web_ui_from_a_loss_of_all_disks() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let sold = fleet.provision("sold", "")?;
+    fleet.snapshot("save")?;
+    fleet.0.request("PUT", "/v1/operator/board/remove/sold", "")?;
+    fleet.provision("pump", "")?;
+    fleet.0.request("DELETE", "/v1/kv/lictor/?recurse", "")?;
+    fleet.snapshot("restore")?;
+    assert!(fleet.roles(&sold).is_err());
+    Ok(())
+}
+
+#[test]
 fn a_label_never_becomes_a_site() -> Result<()> {
     let fleet = Fleet::start()?;
     let early = fleet.provision("early", "-node-meta=site:hall")?;

@@ -75,8 +75,10 @@ impl Request<'_> {
             return Err(registry.revert(&[change], cause));
         }
         self.commit(context, &mut registry, &mut change)?;
-        context
-            .say(&format!("Wrote the settings of {} to {path}, for `device flash` or `device configure`", self.name));
+        context.say(&format!(
+            "Wrote the settings of {} to {path}, for `device flash` or `device configure`. Its record has them already",
+            self.name
+        ));
         Ok(())
     }
 
@@ -208,7 +210,8 @@ impl Request<'_> {
         }
         self.commit(context, &mut registry, &mut change)?;
         drop(registry);
-        let report = joined.unwrap_or_else(|| start(context))?;
+        let report =
+            joined.unwrap_or_else(|| start(context)).map_err(|why| format!("{why}\nThe change to {name} stays."))?;
         context.say(&report);
         Ok(())
     }

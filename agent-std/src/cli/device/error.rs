@@ -48,13 +48,13 @@ pub enum Error {
     )]
     Lost(String),
     #[error(
-        "{0} is a remote board that still sends heartbeats, and a replacement would lock it out. `device rotate {0}` \
-         gives it a new token. To lock it out, add -force"
+        "{0} still sends heartbeats or gossips, and a replacement would lock it out. Switch it off first. `device \
+         rotate {0}` gives it a new token. To lock it out, add -force"
     )]
     StillRuns(String),
     #[error(
         "{0} takes no settings over the air: that needs an ESP32 or a Pico, and an -update-key in its settings. \
-         Connect it, and use -cable of `device set` or `device rotate`"
+         Connect it, and use -cable of `device set` or `device rotate`. An emulated board needs no flag"
     )]
     CableOnly(String),
     #[error(
@@ -89,7 +89,7 @@ pub enum Error {
     Denied(ClientError),
     #[error("Error reading ACLs: {0}. Run this command on a server, or select one with -http-addr")]
     Unreachable(ClientError),
-    #[error("You have no emulated board {0}. A real one is switched with its plug")]
+    #[error("You have no emulated board {0}. Pass -board=emulated to `device setup` or `device replace` for one")]
     NotEmulated(String),
     /// Flags are missing, or contradict each other.
     #[error("{0}")]

@@ -171,6 +171,7 @@ impl Backup {
             "The server is as in {path}. Later changes are lost, and tokens deleted since then are valid again."
         ));
         let client = server.connect(context, &server.management_token())?;
+        context.say("If you have removed a board in the web UI since then, pass it to `device remove` again.");
         after_snapshot(context, &Access { client, directory: Some(server.home.cluster()) });
         if plan::master_config(&server.home)?.is_some_and(|config| config.bootstrap_expect() == Some(1)) {
             context.say("If you have added servers since then, this is a second cluster: see \"Split cluster\" in the manual's troubleshooting.");

@@ -25,7 +25,8 @@ pub(crate) const SET: Spec = Spec {
             USB with -cable. An emulated board needs neither, and nor do -site, -no-site, -service and -watch-key.\n\n\
             Over the air, the board restarts with the new settings, and rolls back unless it is healthy with them within \
             ten minutes. So for a new Wi-Fi password, start this command while the old one still works, and change it in \
-            the router as soon as the board has left the network. If the old one is gone, you need the cable.\n\n\
+            the router as soon as that no longer lists the board. Several boards need a second network instead. If the old \
+            password is gone, you need the cable.\n\n\
             The board also gets the servers' current addresses and gossip keys, even if you name no setting.\n\n\
             $ {cmd} device set pump -wifi-password-file=- -key=release.key\n\
             $ {cmd} device set oven -node-meta=room:attic -cable\n\
@@ -52,7 +53,7 @@ pub(crate) const REPLACE: Spec = Spec {
             $ {cmd} device replace oven -board=esp32-c6",
     kind: CommandKind::Leaf {
         flags: |command| {
-            let force = flags::switch("force", "Also lock out a remote board that still sends heartbeats.");
+            let force = flags::switch("force", "Also lock out a board that still runs.");
             common(command).args(options::settings()).args([unset(), force])
         },
         run: |context, matches| run(context, matches, options::replacement(matches)),
@@ -95,7 +96,8 @@ fn routes() -> [Arg; 4] {
         flags::text("key", "file", "Send the settings over the air, signed with this private key from `device key`."),
         flags::switch(
             "cable",
-            "Write the settings to the board on USB, which must be this one. Its firmware stays, unless you pass -firmware.",
+            "Write the settings to the board on USB, which must be this one. Its firmware stays, unless you pass \
+             -firmware.",
         ),
         flags::advanced(flags::text(
             "watch",
@@ -134,6 +136,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Outco
     let lacks_settings = board.record.state != State::Absent
         && board.record.current_settings().is_none()
         && request.edit.image.is_none();
+    let ends_emulator = request.emulator().exists() && !matches!(route, Route::File(_));
+    if intent == Intent::Replace && registry.nodes.is_alive(&name) && !board.tokens.is_empty() && !ends_emulator {
+        return Err(Error::StillRuns(name).into());
+    }
     match route {
         Route::Default if is_only_for_servers => request.in_cluster(context)?,
         _ if lacks_settings => return Err(Error::UnknownSettings(name).into()),

@@ -43,7 +43,7 @@ pub fn settings() -> [Arg; 10] {
         flags::text(
             "heartbeat",
             "duration",
-            "The time between the heartbeats of a remote board, 10s to 15m. The default is 30s.",
+            "The time between the heartbeats of a remote board, 10s to 15m. A new one gets 30s.",
         ),
         flags::list(
             "node-meta",
@@ -51,8 +51,8 @@ pub fn settings() -> [Arg; 10] {
             "Node metadata, such as room:attic. A board has up to 4 keys, with 80 bytes in all.",
         ),
         flags::list("update-key", "key", {
-            "The public key from `device key`. Without one, a board takes neither updates nor settings over the air. A \
-             second one is for emergencies."
+            "The public key from `device key`. Without one, a board takes neither updates nor settings over the air. It \
+             replaces the former keys. Give the flag twice for an emergency key."
         }),
         flags::text(
             "site",

@@ -44,7 +44,7 @@ impl Registry {
         let client = &self.access.client;
         let name = &board.record.name;
         for id in &board.record.revoked {
-            if self.revoked.insert(id.clone()) {
+            if self.revoked.insert(id.clone(), name.clone()).is_none() {
                 match client.put(&format!("/v1/kv/{REVOKED_KEYS}{id}"), &[], name.clone()) {
                     // A missing right must not save the token. The record has the revocation too.
                     Ok(_) | Err(ClientError::Status { status: 403, .. }) => {}

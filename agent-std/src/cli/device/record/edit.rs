@@ -80,7 +80,7 @@ impl Edit {
             };
             if removed.is_none() || name == "name" {
                 return Err(
-                    format!("-unset={name}: there is no such setting to remove. `device show` lists them").into()
+                    format!("-unset={name}: there is no such setting to remove. `device show` lists them. For the site, use -no-site, and for a rule, `acl policy update`").into()
                 );
             }
         }

@@ -1,7 +1,7 @@
 //! Brings a record up to date with what was done without it: in the web UI, with `acl` commands, by an older version, or on
 //! another computer. There is no I/O here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     State, key_id,
@@ -12,8 +12,8 @@ use crate::cli::device::cluster::board_acls;
 
 impl Board {
     /// `revoked` are the key IDs of the tokens that the cluster knows as revoked.
-    pub(super) fn follow(&mut self, revoked: &BTreeSet<String>) {
-        for secret in self.all_secrets().iter().filter(|secret| revoked.contains(&key_id(secret))) {
+    pub(super) fn follow(&mut self, revoked: &BTreeMap<String, String>) {
+        for secret in self.all_secrets().iter().filter(|secret| revoked.contains_key(&key_id(secret))) {
             self.record.revoke(secret);
         }
         match self.record.revision.compare(&self.stamp.revision) {
@@ -42,10 +42,10 @@ impl Board {
         }
     }
 
-    fn follow_stamp(&mut self, revoked: &BTreeSet<String>) {
+    fn follow_stamp(&mut self, revoked: &BTreeMap<String, String>) {
         let theirs = &self.stamp.revision;
         if theirs.forced.as_ref().is_some_and(|change| !self.record.revision.changes.contains(change)) {
-            for id in self.tokens.iter().map(|token| key_id(&token.secret_id)).filter(|id| !revoked.contains(id)) {
+            for id in self.tokens.iter().map(|token| key_id(&token.secret_id)).filter(|id| !revoked.contains_key(id)) {
                 self.record.revoked.remove(&id);
                 self.record.state = State::InService;
             }

@@ -33,8 +33,8 @@ pub struct Registry {
     pub acls: BoardAcls,
     pub nodes: Nodes,
     pub(super) store: Option<Store>,
-    /// The key IDs below [`REVOKED_KEYS`].
-    pub(super) revoked: BTreeSet<String>,
+    /// The key IDs below [`REVOKED_KEYS`], with the names of their boards.
+    pub(super) revoked: BTreeMap<String, String>,
     /// The IDs of the roles, by their names in lower case.
     pub(super) roles: BTreeMap<String, String>,
     /// What boards take from the cluster, once it was needed.
@@ -75,7 +75,25 @@ impl Registry {
 
     /// Opens it for writing. Other commands wait until it is dropped.
     pub fn lock(access: &Access) -> Result<Self, Error> {
-        Registry::new(access, access.directory.as_deref().map(Store::lock).transpose()?)
+        let registry = Registry::new(access, access.directory.as_deref().map(Store::lock).transpose()?)?;
+        registry.note_revocations()?;
+        Ok(registry)
+    }
+
+    /// Copies the revocations of the web UI into the records, which outlast the servers' disks.
+    fn note_revocations(&self) -> Result<(), Error> {
+        let Some(store) = &self.store else { return Ok(()) };
+        let names: BTreeSet<&String> = self.revoked.values().collect();
+        // A damaged record is reported by the commands for its board.
+        for mut record in names.into_iter().filter_map(|name| store.read(name).ok()) {
+            let revoked: Vec<String> =
+                record.secrets().filter(|secret| self.is_revoked(&record, secret)).cloned().collect();
+            if !revoked.is_empty() {
+                revoked.iter().for_each(|secret| record.revoke(secret));
+                store.write(&record)?;
+            }
+        }
+        Ok(())
     }
 
     fn new(access: &Access, store: Option<Store>) -> Result<Self, Error> {
@@ -241,11 +259,15 @@ pub(super) fn read_stamp(client: &Client, record: &Record) -> Result<(Stamp, Opt
     Ok((stamp.unwrap_or_default(), Some(entry.modify_index)))
 }
 
-fn read_revoked(client: &Client) -> Result<BTreeSet<String>, Error> {
-    let keys: Vec<String> = match client.list(&format!("/v1/kv/{REVOKED_KEYS}"), &[("keys", "")]) {
+fn read_revoked(client: &Client) -> Result<BTreeMap<String, String>, Error> {
+    let keys: Vec<DirEntry> = match client.list(&format!("/v1/kv/{REVOKED_KEYS}"), &[("recurse", "")]) {
         // A token that only manages ACLs may not list keys.
         Err(ClientError::Status { status: 403 | 404, .. }) => Vec::new(),
         keys => keys.map_err(Error::request("reading", REVOKED_KEYS))?,
     };
-    Ok(keys.iter().filter_map(|key| key.strip_prefix(REVOKED_KEYS)).map(str::to_owned).collect())
+    let pair = |entry: DirEntry| {
+        let name = String::from_utf8_lossy(&entry.value.unwrap_or_default().0).into_owned();
+        Some((entry.key.strip_prefix(REVOKED_KEYS)?.to_owned(), name))
+    };
+    Ok(keys.into_iter().filter_map(pair).collect())
 }

@@ -111,7 +111,7 @@ impl Restore {
             return Ok(());
         }
         let name = board.record.name.clone();
-        if board.stored.is_admitted() && board.record.state == State::Removed {
+        if board.stored.state != State::Removed && board.record.state == State::Removed {
             context.say(&format!(
                 "{name} was removed in the web UI or elsewhere. `device restore -force {name}` undoes that"
             ));
@@ -270,7 +270,7 @@ impl Restore {
             .into());
         }
         for id in record.token.iter().chain(&record.rotated).map(|secret| key_id(secret)) {
-            if registry.revoked.remove(&id) && !self.is_dry {
+            if registry.revoked.remove(&id).is_some() && !self.is_dry {
                 let deleted = registry.access.client.delete(&format!("/v1/kv/{REVOKED_KEYS}{id}"), &[]);
                 deleted.map_err(Error::request("deleting the revocation of", &record.name))?;
             }
