@@ -109,6 +109,10 @@ fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Com
     }
 
     let (name, sender) = (fold(node), Sender { node_id: id.as_str().into(), token: token.as_str().into(), place });
+    // A spare that has started before `device replace` freed the node was taken for a duplicate.
+    if known.is_some_and(|entry| entry.node.id.is_empty()) {
+        server.shared.with_deadlines(|all| all.end_duplicate(&name));
+    }
     let heard = server.shared.with_deadlines(|all| all.heard(&name, *interval, heartbeat.boot, sender));
     let problem = if heard.is_duplicate {
         Some(

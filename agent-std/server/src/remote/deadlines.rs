@@ -195,6 +195,13 @@ impl Deadlines {
         }
     }
 
+    /// Forgets that several boards have used this name.
+    pub fn end_duplicate(&mut self, name: &str) {
+        if let Some(board) = self.boards.get_mut(name) {
+            board.duplicate_until = self.clock;
+        }
+    }
+
     /// Whether the heartbeat that was just heard may cause a write. If so, the write is counted.
     pub fn may_write(&mut self, name: &str, is_only_source: bool) -> bool {
         let Some(board) = self.boards.get_mut(name) else { return false };

@@ -56,6 +56,13 @@ impl Request<'_> {
         registry.plan_rights(&mut board, &self.edit)?;
         registry.save(&mut board)?;
         registry.report_site(context, &before, &board.record, &self.edit.site);
+        if !self.edit.needs.is_empty() && board.ignores_rules() {
+            return Err(format!(
+                "The token of {} was given other policies by hand: add the rule to one of those",
+                before.name
+            )
+            .into());
+        }
         context.say(&format!("The token of {} is up to date. The board needs no new settings", before.name));
         Ok(())
     }
@@ -223,7 +230,7 @@ impl Request<'_> {
             return cause;
         }
         if let Err(reversal) = self.emulator().delete_files() {
-            return Error::Unfinished { cause: cause.into(), reversal: reversal.into() };
+            return Error::NotReverted { cause: cause.into(), reversal: reversal.into() };
         }
         registry
             .revert(&[change], format!("{cause}\n{} was not added, so you can repeat the command.", self.name).into())

@@ -94,9 +94,11 @@ pub enum Error {
     /// Flags are missing, or contradict each other.
     #[error("{0}")]
     Usage(String),
+    #[error("{cause}\nThe change to {name} is not complete, so repeat the command")]
+    Unfinished { name: String, cause: Box<Error> },
     /// A change has failed, and so has its reversal.
     #[error("{cause}\nThe change could not be reverted, so repeat the command: {reversal}")]
-    Unfinished { cause: Box<Error>, reversal: Box<Error> },
+    NotReverted { cause: Box<Error>, reversal: Box<Error> },
     /// The message of a tool, a dialog or a helper that other commands share. No caller acts on its cause.
     #[error("{0}")]
     Message(String),
@@ -111,6 +113,11 @@ impl Error {
     /// Returns the argument of `map_err` for a file.
     pub fn file(doing: &'static str, path: &Path) -> impl Fn(io::Error) -> Error {
         move |source| Error::File { doing, path: path.to_owned(), source }
+    }
+
+    /// Returns the argument of `map_err` for a step after the delivery of an image.
+    pub fn unfinished(name: &str) -> impl Fn(Error) -> Error {
+        move |cause| Error::Unfinished { name: name.to_owned(), cause: cause.into() }
     }
 
     /// Returns the error for invalid content. `origin` is a file, perhaps with a line.

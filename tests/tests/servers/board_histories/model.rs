@@ -135,9 +135,10 @@ impl User {
                     board.hardware = Some(hardware.clone());
                 }
                 let is_flashed = !hardware.image.is_empty();
-                if is_flashed && task != Task::Replace {
-                    check(self.token(hardware.settings().token).is_some(), || format!("{name} has got a dead token"))?;
-                }
+                let mut candidates = board.hardware.iter().chain(is_flashed.then_some(&hardware)).peekable();
+                let is_served =
+                    candidates.peek().is_none() || candidates.any(|one| self.token(one.settings().token).is_some());
+                check(is_served, || format!("neither the old nor the new {name} has a valid token"))?;
                 // The user may go on with something else, as long as the old hardware is in service.
                 if (is_same_hardware || task == Task::Replace && !is_flashed) && self.rng.below(2) == 0 {
                     return Ok(());

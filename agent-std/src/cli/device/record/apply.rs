@@ -19,14 +19,20 @@ use crate::cli::{
 impl Registry {
     /// Writes the record, and changes the cluster.
     pub fn save(&mut self, board: &mut Board) -> Result<(), Error> {
-        self.save_revocations(board)?;
         if board.standing == Standing::Conflict {
+            self.save_revocations(board)?;
             return Err(Error::Conflict(board.record.name.clone()));
         }
+        self.write_record(board)?;
         if !board.record.is_admitted() || board.is_applied() {
-            return Ok(());
+            return self.save_revocations(board);
         }
-        // The board connects as soon as it has a token, so the node comes first.
+        // A successor gets its token before the old one goes, so that one of them works at any moment.
+        if board.valid_tokens().count() < board.tokens.len() {
+            self.write_acls(board)?;
+        }
+        self.save_revocations(board)?;
+        // Any other board gets its node first, because it connects as soon as it has a token.
         self.write_node(board)?;
         self.write_acls(board)?;
         self.write_stamp(board)
@@ -44,7 +50,7 @@ impl Registry {
         let client = &self.access.client;
         let name = &board.record.name;
         for id in &board.record.revoked {
-            if self.revoked.insert(id.clone(), name.clone()).is_none() {
+            if self.revoked.entry(name.to_ascii_lowercase()).or_default().insert(id.clone()) {
                 match client.put(&format!("/v1/kv/{REVOKED_KEYS}{id}"), &[], name.clone()) {
                     // A missing right must not save the token. The record has the revocation too.
                     Ok(_) | Err(ClientError::Status { status: 403, .. }) => {}
@@ -102,6 +108,9 @@ impl Registry {
     pub(super) fn write_record(&self, board: &mut Board) -> Result<(), Error> {
         let Some(store) = &self.store else { return Ok(()) };
         let Board { record, stored, .. } = board;
+        if record.is_admitted() {
+            record.revoked.append(&mut self.revoked_of(&record.name));
+        }
         if record == stored {
             return Ok(());
         }
@@ -130,7 +139,10 @@ impl Registry {
             nodes.expect(&access.client, name, meta).map_err(Error::request("registering the node", name))
         } else if has_new_hardware {
             self.delete_node(name)
-        } else if record.site.is_some() || board.tokens.iter().flat_map(board_acls::sites).next().is_some() {
+        } else if record.site.is_some()
+            || board.stamp.site.is_some()
+            || board.tokens.iter().flat_map(board_acls::sites).next().is_some()
+        {
             nodes.move_to(&access.client, name, record.site.as_deref()).map_err(Error::request("moving the node", name))
         } else {
             Ok(())
@@ -145,10 +157,16 @@ impl Registry {
         let record = &board.record;
         let mut tokens: Vec<AclToken> = board.tokens.iter().rev().cloned().collect();
         if board.standing == Standing::Clear {
+            // A rotation keeps the policies that the user has chosen for the old token.
+            let policies = board.valid_tokens().next().and_then(|token| token.policies.clone());
             let missing = record.secrets().filter(|secret| !board.has_token(secret));
-            tokens.extend(missing.map(|secret| AclToken { secret_id: secret.clone(), ..AclToken::default() }));
+            tokens.extend(missing.map(|secret| AclToken {
+                secret_id: secret.clone(),
+                policies: policies.clone(),
+                ..AclToken::default()
+            }));
         }
-        for token in &mut tokens {
+        for token in tokens.iter_mut().filter(|token| !record.is_revoked(&token.secret_id)) {
             let mut wanted = board_acls::linked(token, &policy.id, &roles);
             // The user may have exchanged the policy for a narrower one.
             if had_policy && board_acls::has_policies(token) {
@@ -205,6 +223,12 @@ impl Board {
         };
         let has_rules = self.policy.as_ref().is_some_and(|policy| policy.rules == record.rules);
         has_rules && !self.lacks_token() && self.valid_tokens().all(is_right)
+    }
+
+    /// Whether a token has only other policies than the board's own, so that its rules have no effect.
+    pub fn ignores_rules(&self) -> bool {
+        let Some(policy) = &self.policy else { return false };
+        self.valid_tokens().any(|token| token.policies.iter().flatten().all(|link| link.id != policy.id))
     }
 
     /// The description marks a rotation for commands without the record. Otherwise the user may change it.

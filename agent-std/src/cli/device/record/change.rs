@@ -14,7 +14,7 @@ use super::{
 };
 use crate::cli::{
     context::Context,
-    device::{cable::emulated::Emulator, cluster::remote, error::Error, image::site::Wanted},
+    device::{cluster::remote, error::Error, image::site::Wanted},
 };
 
 /// What the user wants to do to a board.
@@ -67,9 +67,9 @@ impl Registry {
         let name = change.board.record.name.clone();
         let reservation = self.store.as_mut().map(|store| store.reserve(&name)).transpose()?;
         let result = delivery();
-        *self = Registry::lock(&self.access)?;
+        *self = Registry::lock(&self.access).map_err(Error::unfinished(&name))?;
         drop(reservation);
-        change.board = self.board(&name)?;
+        change.board = self.board(&name).map_err(Error::unfinished(&name))?;
         Ok(result)
     }
 
@@ -78,7 +78,8 @@ impl Registry {
         let Change { board, before, planned, intent, secret, .. } = change;
         let name = board.record.name.clone();
         let is_wanted = if intent.is_replacement() {
-            board.record.state == before.state || board.record.is_admitted()
+            let was_removed = board.record.state == State::Removed && before.state != State::Removed;
+            !was_removed && board.record.revision.hardware == before.revision.hardware
         } else {
             board.record.admits(secret)
         };
@@ -106,7 +107,7 @@ impl Registry {
             }
         }
         board.record.state = State::InService;
-        self.save(board)?;
+        self.save(board).map_err(Error::unfinished(&name))?;
         if board.standing == Standing::Lost {
             return Err(Error::Lost(name));
         }
@@ -124,9 +125,7 @@ impl Registry {
                 "Warning: no old token of {name} was found. If it has one that was made by hand, delete that yourself"
             ));
         }
-        let is_emulated =
-            self.access.directory.as_deref().is_some_and(|cluster| Emulator::new(cluster, &name).exists());
-        if may_run && !is_emulated {
+        if may_run && !self.is_emulated(&name) {
             context.complain(&format!(
                 "Warning: the old {name} may still run. Switch it off, because the new one has its name"
             ));
@@ -138,7 +137,7 @@ impl Registry {
     pub fn revert(&mut self, changes: &[Change], cause: Error) -> Error {
         match self.refresh().and_then(|()| changes.iter().try_for_each(|change| self.revert_one(change))) {
             Ok(()) => cause,
-            Err(reversal) => Error::Unfinished { cause: cause.into(), reversal: reversal.into() },
+            Err(reversal) => Error::NotReverted { cause: cause.into(), reversal: reversal.into() },
         }
     }
 

@@ -1,7 +1,7 @@
 //! Brings a record up to date with what was done without it: in the web UI, with `acl` commands, by an older version, or on
 //! another computer. There is no I/O here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{
     State, key_id,
@@ -11,9 +11,9 @@ use super::{
 use crate::cli::device::cluster::board_acls;
 
 impl Board {
-    /// `revoked` are the key IDs of the tokens that the cluster knows as revoked.
-    pub(super) fn follow(&mut self, revoked: &BTreeMap<String, String>) {
-        for secret in self.all_secrets().iter().filter(|secret| revoked.contains_key(&key_id(secret))) {
+    /// `revoked` are the key IDs that the cluster knows as revoked for this name.
+    pub(super) fn follow(&mut self, revoked: &BTreeSet<String>) {
+        for secret in self.all_secrets().iter().filter(|secret| revoked.contains(&key_id(secret))) {
             self.record.revoke(secret);
         }
         match self.record.revision.compare(&self.stamp.revision) {
@@ -26,13 +26,16 @@ impl Board {
             Cluster::Ahead | Cluster::Diverged => {
                 self.follow_stamp(revoked);
                 self.follow_acls();
-                // The token may have been replaced there, so `device restore -force` must not bring it back from here.
-                self.record.token = self.record.valid_token().cloned();
             }
         }
         let record = &mut self.record;
-        if record.valid_token().is_none() && record.rotated.is_some() {
+        if record.valid_token().is_none() && record.is_rotating() {
             record.token = record.rotated.take();
+        }
+        // The board has had a token of which this record has never heard, so its own may not be the last one.
+        if !record.is_admitted() && !revoked.is_subset(&record.revoked) {
+            record.token = None;
+            record.rotated = None;
         }
         if record.state != State::Absent && !record.is_admitted() && self.tokens.is_empty() && self.policy.is_none() {
             record.state = State::Removed;
@@ -42,10 +45,10 @@ impl Board {
         }
     }
 
-    fn follow_stamp(&mut self, revoked: &BTreeMap<String, String>) {
+    fn follow_stamp(&mut self, revoked: &BTreeSet<String>) {
         let theirs = &self.stamp.revision;
         if theirs.forced.as_ref().is_some_and(|change| !self.record.revision.changes.contains(change)) {
-            for id in self.tokens.iter().map(|token| key_id(&token.secret_id)).filter(|id| !revoked.contains_key(id)) {
+            for id in self.tokens.iter().map(|token| key_id(&token.secret_id)).filter(|id| !revoked.contains(id)) {
                 self.record.revoked.remove(&id);
                 self.record.state = State::InService;
             }
@@ -80,6 +83,7 @@ impl Board {
                     *record = record.successor(&record.name);
                 }
             }
+            record.rotated = None;
             record.token = Some(token.secret_id.clone());
             record.state = State::InService;
         }

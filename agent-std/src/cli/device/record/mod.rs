@@ -94,7 +94,7 @@ impl Record {
 
     /// Whether a rotation has begun, and the board has not confirmed its new token.
     pub fn is_rotating(&self) -> bool {
-        self.rotated.is_some()
+        self.rotated.as_ref().is_some_and(|secret| !self.is_revoked(secret))
     }
 
     /// Returns the settings, unless they are unknown or outdated.
@@ -113,7 +113,10 @@ impl Record {
 
     fn revoke(&mut self, secret: &str) {
         self.revoked.insert(key_id(secret));
-        self.rotated.take_if(|own| own == secret);
+        // A board that is removed during a rotation may have either token.
+        if self.valid_token().is_some() {
+            self.rotated.take_if(|own| own == secret);
+        }
     }
 
     /// Returns the record of a new board with this name. Only the past of the name stays.

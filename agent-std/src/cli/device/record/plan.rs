@@ -94,7 +94,7 @@ impl Registry {
             record.settings.insert(Input::default()).convert(is_remote);
             record.wifi_password.clear();
         } else if before.state == State::Changing {
-            context.complain(&format!("Warning: the last change of {name} has not ended, and is a part of this one"));
+            context.complain(&format!("Warning: the last change of {name} has not ended. Its settings are a part of this one, but a new site is not"));
         }
         let image = self.edit_settings(record, edit, &secret)?;
         let has_other_network =

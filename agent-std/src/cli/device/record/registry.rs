@@ -18,6 +18,7 @@ use super::{
 use crate::cli::{
     client::{Client, ClientError},
     device::{
+        cable::emulated::Emulator,
         cluster::{
             board_acls::{self, BoardAcls},
             cluster_settings::Defaults,
@@ -33,8 +34,8 @@ pub struct Registry {
     pub acls: BoardAcls,
     pub nodes: Nodes,
     pub(super) store: Option<Store>,
-    /// The key IDs below [`REVOKED_KEYS`], with the names of their boards.
-    pub(super) revoked: BTreeMap<String, String>,
+    /// The key IDs below [`REVOKED_KEYS`], by the names of their boards in lower case.
+    pub(super) revoked: BTreeMap<String, BTreeSet<String>>,
     /// The IDs of the roles, by their names in lower case.
     pub(super) roles: BTreeMap<String, String>,
     /// What boards take from the cluster, once it was needed.
@@ -83,9 +84,8 @@ impl Registry {
     /// Copies the revocations of the web UI into the records, which outlast the servers' disks.
     fn note_revocations(&self) -> Result<(), Error> {
         let Some(store) = &self.store else { return Ok(()) };
-        let names: BTreeSet<&String> = self.revoked.values().collect();
         // A damaged record is reported by the commands for its board.
-        for mut record in names.into_iter().filter_map(|name| store.read(name).ok()) {
+        for mut record in self.revoked.keys().filter_map(|name| store.read(name).ok()) {
             let revoked: Vec<String> =
                 record.secrets().filter(|secret| self.is_revoked(&record, secret)).cloned().collect();
             if !revoked.is_empty() {
@@ -160,12 +160,26 @@ impl Registry {
                 board.tokens.extend(board_acls::find_token(&self.acls, client, name, secret)?);
             }
         }
-        board.follow(&self.revoked);
-        // A board that has registered is in service, even if the command that added it was killed.
-        if board.record.state == State::Adding && board.was_current && self.nodes.has_registered(name) {
+        board.follow(&self.revoked_of(name));
+        // A real board that has registered is in service, even if the command that added it was killed.
+        if board.record.state == State::Adding
+            && board.was_current
+            && self.nodes.has_registered(name)
+            && !self.is_emulated(name)
+        {
             board.record.state = State::InService;
         }
         Ok(board)
+    }
+
+    /// Returns the key IDs that the cluster knows as revoked for this name.
+    pub(super) fn revoked_of(&self, name: &str) -> BTreeSet<String> {
+        self.revoked.get(&name.to_ascii_lowercase()).cloned().unwrap_or_default()
+    }
+
+    /// Whether the directory has an emulator with this name.
+    pub(super) fn is_emulated(&self, name: &str) -> bool {
+        self.access.directory.as_deref().is_some_and(|cluster| Emulator::new(cluster, name).exists())
     }
 
     /// Refuses a board to which another command is delivering settings.
@@ -259,15 +273,16 @@ pub(super) fn read_stamp(client: &Client, record: &Record) -> Result<(Stamp, Opt
     Ok((stamp.unwrap_or_default(), Some(entry.modify_index)))
 }
 
-fn read_revoked(client: &Client) -> Result<BTreeMap<String, String>, Error> {
+fn read_revoked(client: &Client) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
     let keys: Vec<DirEntry> = match client.list(&format!("/v1/kv/{REVOKED_KEYS}"), &[("recurse", "")]) {
         // A token that only manages ACLs may not list keys.
         Err(ClientError::Status { status: 403 | 404, .. }) => Vec::new(),
         keys => keys.map_err(Error::request("reading", REVOKED_KEYS))?,
     };
-    let pair = |entry: DirEntry| {
-        let name = String::from_utf8_lossy(&entry.value.unwrap_or_default().0).into_owned();
-        Some((entry.key.strip_prefix(REVOKED_KEYS)?.to_owned(), name))
-    };
-    Ok(keys.into_iter().filter_map(pair).collect())
+    let mut revoked: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for entry in keys {
+        let name = String::from_utf8_lossy(&entry.value.unwrap_or_default().0).to_ascii_lowercase();
+        revoked.entry(name).or_default().extend(entry.key.strip_prefix(REVOKED_KEYS).map(str::to_owned));
+    }
+    Ok(revoked)
 }

@@ -111,7 +111,8 @@ impl Restore {
             return Ok(());
         }
         let name = board.record.name.clone();
-        if board.stored.state != State::Removed && board.record.state == State::Removed {
+        if board.record.token.is_some() && board.stored.state != State::Removed && board.record.state == State::Removed
+        {
             context.say(&format!(
                 "{name} was removed in the web UI or elsewhere. `device restore -force {name}` undoes that"
             ));
@@ -264,13 +265,14 @@ impl Restore {
         let record = &mut board.record;
         if record.token.is_none() {
             return Err(format!(
-                "This cluster directory does not have the last token of {}. Pass the board's image",
+                "This cluster directory does not have the last token of {}. Use the one that has made it, or pass the \
+                 board's image",
                 record.name
             )
             .into());
         }
         for id in record.token.iter().chain(&record.rotated).map(|secret| key_id(secret)) {
-            if registry.revoked.remove(&id).is_some() && !self.is_dry {
+            if registry.revoked.entry(record.name.to_ascii_lowercase()).or_default().remove(&id) && !self.is_dry {
                 let deleted = registry.access.client.delete(&format!("/v1/kv/{REVOKED_KEYS}{id}"), &[]);
                 deleted.map_err(Error::request("deleting the revocation of", &record.name))?;
             }

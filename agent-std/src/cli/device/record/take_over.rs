@@ -108,7 +108,7 @@ impl Image {
 impl Registry {
     /// Whether the token with this secret was deleted on purpose.
     pub fn is_revoked(&self, record: &Record, secret: &str) -> bool {
-        record.is_revoked(secret) || self.revoked.contains_key(&key_id(secret))
+        record.is_revoked(secret) || self.revoked_of(&record.name).contains(&key_id(secret))
     }
 
     /// Adds to a record what only the image knows. A revoked image adds nothing.
