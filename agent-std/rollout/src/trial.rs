@@ -216,7 +216,7 @@ impl Trial {
                 let cause = if is_denied { format!(", because {DENIED}") } else { String::new() };
                 Verdict::Failed(format!("it has not read its order within 3 minutes{cause}"))
             }
-            time if time > SETTLE => Verdict::Wait("it has not read its order yet: waiting 2 more minutes"),
+            time if time > SETTLE => Verdict::Wait("it has not answered its order yet: waiting 2 more minutes"),
             _ => Verdict::Wait(""),
         }
     }

@@ -103,6 +103,11 @@ fn both_tokens_hold_until_the_board_has_confirmed_the_new_one() -> Result<()> {
     board.power_on()?;
     site.says("reset", |reset| reset == "power-on")?;
 
+    let other_key = site.owner.key().with_file_name("other.key");
+    std::fs::write(&other_key, "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")?;
+    let refusal = site.cluster.run(&["device", "rotate", NAME, &format!("-key={}", other_key.display())]).unwrap_err();
+    assert!(refusal.to_string().contains("is not a private key of"), "{refusal}");
+
     // One command does the same, and another changes a single setting.
     let key = format!("-key={}", site.owner.key().display());
     site.cluster.run(&["device", "rotate", NAME, &key, "-watch=5s"])?;

@@ -97,6 +97,17 @@ impl Request<'_> {
         registry.check_air(&change.before)?;
         self.check_mode(&registry, &change.planned)?;
         let mut parcel = Outgoing::new("the new image", change.image.clone(), None)?;
+        if let (Some(old), Some(new)) = (change.before.current_settings(), change.planned.current_settings()) {
+            if old.update_keys == new.update_keys && options.refuses_keys_of(&change.image) {
+                return Err(Error::OtherUpdateKey(name).into());
+            }
+            if old.wifi == new.wifi && self.edit.wifi_password.is_some() {
+                context.say(&format!(
+                    "If the router still has the old password: wait until {name} leaves its list of clients, which \
+                     usually takes seconds. Then change the password there at once, while this command waits"
+                ));
+            }
+        }
         if let Err(cause) = registry.begin(&mut change) {
             return Err(registry.revert(&[change], cause).into());
         }

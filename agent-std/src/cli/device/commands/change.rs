@@ -24,9 +24,9 @@ pub(crate) const SET: Spec = Spec {
     about: "Changes what the flags name, and keeps all other settings. The board gets them over the air with -key, or on \
             USB with -cable. An emulated board needs neither, and nor do -site, -no-site, -service and -watch-key.\n\n\
             Over the air, the board restarts with the new settings, and rolls back unless it is healthy with them within \
-            ten minutes. So for a new Wi-Fi password, start this command while the old one still works, and change it in \
-            the router as soon as that no longer lists the board. Several boards need a second network instead. If the old \
-            password is gone, you need the cable.\n\n\
+            ten minutes. So for a new Wi-Fi password, start this command while the old one still works. When the board \
+            leaves the router's list of clients, change the password there at once. For several boards, open a second \
+            network, and move each with -wifi. If the old password is gone, you need the cable.\n\n\
             The board also gets the servers' current addresses and gossip keys, even if you name no setting.\n\n\
             $ {cmd} device set pump -wifi-password-file=- -key=release.key\n\
             $ {cmd} device set oven -node-meta=room:attic -cable\n\

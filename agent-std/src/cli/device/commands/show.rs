@@ -109,8 +109,8 @@ fn state_of(board: &Board) -> &'static str {
         _ if !record.is_admitted() => "its token was deleted: run `device replace` or `device remove`",
         (State::Adding, _) => "being added: if no command runs, repeat it",
         (_, Standing::Lost) => "the cluster has lost its token: run `device restore`",
-        _ if record.is_rotating() => "it has not confirmed its new token: repeat `device rotate`",
-        (State::Changing, _) => "it may not have these settings: repeat `device set`",
+        _ if record.is_rotating() => "it has not confirmed its new token: if no command runs, repeat `device rotate`",
+        (State::Changing, _) => "it may not have these settings: if no command runs, repeat `device set`",
         _ if !board.has_its_rights() => "the cluster differs from this record: run `device restore`",
         _ => "its token is valid",
     }

@@ -39,6 +39,13 @@ pub struct Options {
     pub replaces_key: bool,
 }
 
+impl Options {
+    /// Whether the image lacks the key that signs, although the user is not replacing that.
+    pub fn refuses_keys_of(&self, image: &[u8]) -> bool {
+        !self.replaces_key && !update_keys(image).iter().any(|own| own == self.key.public_key().as_ref())
+    }
+}
+
 /// What has become of the settings for a board.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
@@ -219,9 +226,7 @@ fn roll_out(
             gossip_key(&cluster_settings::gossip_keys(client)?).map_err(|why| format!("Error in the keyring: {why}"))?
         }
     };
-    let has_signer =
-        |image: &Outgoing| update_keys(&image.bytes).iter().any(|own| own == options.key.public_key().as_ref());
-    if let Some(image) = images.values().find(|image| !has_signer(image) && !options.replaces_key) {
+    if let Some(image) = images.values().find(|image| options.refuses_keys_of(&image.bytes)) {
         return Err(format!(
             "Error in {}: its update keys do not include the one that signs it, so this key could not reach the board any more. \
              Check -key. If you are changing the update keys, pass -replace-key",
