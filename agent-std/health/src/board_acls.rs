@@ -48,7 +48,7 @@ impl BoardAcls {
             let has_policy = links(token, "Policies").any(|link| link["ID"].as_str() == policy);
             let is_described = described(token).eq_ignore_ascii_case(&description);
             let has_no_other = links(token, "Policies").next().is_none();
-            has_policy && has_role(token) || is_described && (has_policy || has_no_other)
+            has_policy && has_role(token) || is_described && (has_policy || has_role(token) || has_no_other)
         };
         let keys = policy.into_iter().chain([description.as_str()]);
         let positions: BTreeSet<&usize> = keys.filter_map(|key| self.positions.get(key)).flatten().collect();
@@ -126,6 +126,9 @@ mod tests {
         let mut tokens = Vec::from(tokens.map(|(id, policies)| described(id, policies)));
         // As version 0.3.0 stores it. Never change this text.
         tokens.push(json!({ "AccessorID": "d", "Description": "board oven (not confirmed yet)" }));
-        assert_eq!(ids(&BoardAcls::new(policies.to_vec(), tokens), "oven"), ["a", "b", "d"]);
+        let mut narrowed = described("e", json!([{ "ID": "q" }]));
+        narrowed["Roles"] = json!([{ "Name": ROLE }]);
+        tokens.push(narrowed);
+        assert_eq!(ids(&BoardAcls::new(policies.to_vec(), tokens), "oven"), ["a", "b", "d", "e"]);
     }
 }
