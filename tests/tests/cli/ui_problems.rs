@@ -109,7 +109,7 @@ fn cannot_register(server: Program, browser: &Browser) -> Result<()> {
     browser.open(&client.http, "/ui/")?;
     browser.sees(&["1 board", "▲ cannot register", REASON])?;
     browser.open(&client.http, "/ui/dc1/boards")?;
-    browser.sees(&["▲ cannot register", &advice])?;
+    browser.sees(&["▲ cannot register", &advice.replace('`', "")])?;
     browser.open(&client.http, "/ui/dc1/nodes/serf-3")?;
     browser.sees(&["▲ cannot register", REASON, "may be missing or out of date"])?;
 

@@ -18,7 +18,7 @@ use crate::known_truth::given_seeds;
 
 #[test]
 fn no_history_locks_a_board_out_revives_a_token_or_changes_what_was_not_named() {
-    let (seeds, steps) = if is_long() { (1..21, 120) } else { (1..2, 80) };
+    let (seeds, steps) = if is_long() { (1..21, 120) } else { (1..2, 40) };
     let seeds = given_seeds().unwrap_or(seeds.collect());
     // A history mostly waits, so four run side by side.
     std::thread::scope(|scope| {

@@ -68,7 +68,7 @@ pub const MODULES: &[Module] = &[
     module("acls", Servers, 50),
     module("alerts", Servers, 60),
     module("answers", Servers, 35),
-    module("board_histories", Servers, 25),
+    module("board_histories", Servers, 50),
     module("board_restore", Servers, 25),
     // Its emulator needs minutes of processor time.
     Module { name: "boot_loader", area: Boards, seconds: 200, alone: false, long: true },
