@@ -214,7 +214,9 @@ fn a_restore_admits_every_token_that_a_board_may_have() -> Result<()> {
     assert_eq!(fleet.roles(&late)?, ["lictor-board", "lictor-site-acme"]);
     assert_eq!(fleet.provision("late", &format!("{key} -rotate"))?, new_late);
     fleet.device("remove", "late")?;
-    fleet.device("restore", "late -force")?;
+    refuses(fleet.device("restore", "late -force"), "does not know which token");
+    fleet.device("restore", "boards/late.img -force")?;
+    assert!(fleet.roles(&late).is_err(), "only the token of the image returns");
     fleet.beat("late", &new_late)?;
     says(fleet.policy("gate"), "service \"door\"");
     Ok(())

@@ -57,11 +57,7 @@ impl Request<'_> {
         registry.save(&mut board)?;
         registry.report_site(context, &before, &board.record, &self.edit.site);
         if !self.edit.needs.is_empty() && board.ignores_rules() {
-            return Err(format!(
-                "The token of {} was given other policies by hand: add the rule to one of those",
-                before.name
-            )
-            .into());
+            return Err(Error::OtherPolicies(before.name));
         }
         context.say(&format!("The token of {} is up to date. The board needs no new settings", before.name));
         Ok(())

@@ -59,6 +59,8 @@ pub enum Error {
     CableOnly(String),
     #[error("-key is not a private key of {0}. `device show {0}` lists the public halves of its update keys")]
     OtherUpdateKey(String),
+    #[error("The token of {0} was given other policies by hand: add the rule to one of those")]
+    OtherPolicies(String),
     #[error(
         "The current settings of {0} are not in this cluster directory: another computer or an older version has made \
          them. Pass the board's image with -settings=FILE, or copy its record in boards.d from that computer"

@@ -94,6 +94,7 @@ impl Registry {
         }
         let may_run = intent.is_replacement()
             && (self.nodes.is_alive(&name) || remote::is_live(&self.access.client, &name).unwrap_or(true));
+        let had_other_policies = board.ignores_rules();
         if intent.is_replacement() {
             board.keep_only(secret);
             if !board.record.has_settings_of(planned) {
@@ -114,6 +115,13 @@ impl Registry {
 
         if before.valid_token().is_some_and(|old| board.record.is_revoked(old)) {
             context.say(&format!("Deleted the old token of {name}"));
+        }
+        if had_other_policies && intent.is_replacement() {
+            context.complain(&format!(
+                "Warning: the old token of {name} was given other policies by hand. The new one has the board's own"
+            ));
+        } else if had_other_policies && planned.rules != before.rules {
+            context.complain(&format!("Warning: {}", Error::OtherPolicies(name.clone())));
         }
         if board.record.is_rotating() {
             context.say(&format!(

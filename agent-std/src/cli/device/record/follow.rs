@@ -13,6 +13,10 @@ use crate::cli::device::cluster::board_acls;
 impl Board {
     /// `revoked` are the key IDs that the cluster knows as revoked for this name.
     pub(super) fn follow(&mut self, revoked: &BTreeSet<String>) {
+        let mut may_have_other_token = self.record.rotated.is_some();
+        if !self.record.is_rotating() {
+            self.record.rotated = None;
+        }
         for secret in self.all_secrets().iter().filter(|secret| revoked.contains(&key_id(secret))) {
             self.record.revoke(secret);
         }
@@ -24,6 +28,7 @@ impl Board {
                 return;
             }
             Cluster::Ahead | Cluster::Diverged => {
+                may_have_other_token = true;
                 self.follow_stamp(revoked);
                 self.follow_acls();
             }
@@ -32,10 +37,10 @@ impl Board {
         if record.valid_token().is_none() && record.is_rotating() {
             record.token = record.rotated.take();
         }
-        // The board has had a token of which this record has never heard, so its own may not be the last one.
-        if !record.is_admitted() && !revoked.is_subset(&record.revoked) {
+        // `device restore -force` must not guess which of several tokens was the last one.
+        may_have_other_token |= !revoked.is_subset(&record.revoked);
+        if !record.is_admitted() && may_have_other_token {
             record.token = None;
-            record.rotated = None;
         }
         if record.state != State::Absent && !record.is_admitted() && self.tokens.is_empty() && self.policy.is_none() {
             record.state = State::Removed;
@@ -83,7 +88,6 @@ impl Board {
                     *record = record.successor(&record.name);
                 }
             }
-            record.rotated = None;
             record.token = Some(token.secret_id.clone());
             record.state = State::InService;
         }

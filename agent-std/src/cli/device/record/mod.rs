@@ -47,7 +47,7 @@ pub struct Record {
     pub has_outdated_settings: bool,
     /// What it was flashed as. An emulator has this in its own directory.
     pub hardware: Option<Kind>,
-    /// The secret of its token. If that is revoked, the secret stays for `device restore -force`.
+    /// The secret of its token. A revoked one stays for `device restore -force`, if the board cannot have another one.
     token: Option<String>,
     /// The next token of the same hardware, until that has confirmed it.
     rotated: Option<String>,
@@ -113,10 +113,7 @@ impl Record {
 
     fn revoke(&mut self, secret: &str) {
         self.revoked.insert(key_id(secret));
-        // A board that is removed during a rotation may have either token.
-        if self.valid_token().is_some() {
-            self.rotated.take_if(|own| own == secret);
-        }
+        self.rotated.take_if(|own| own == secret);
     }
 
     /// Returns the record of a new board with this name. Only the past of the name stays.

@@ -11,6 +11,7 @@ use agent_health::remote::REVOKED_KEYS;
 use super::{
     Record, State,
     access::Access,
+    key_id,
     revision::{KEYS, Revision, Stamp},
     store::Store,
     take_over::Additions,
@@ -86,10 +87,13 @@ impl Registry {
         let Some(store) = &self.store else { return Ok(()) };
         // A damaged record is reported by the commands for its board.
         for mut record in self.revoked.keys().filter_map(|name| store.read(name).ok()) {
-            let revoked: Vec<String> =
-                record.secrets().filter(|secret| self.is_revoked(&record, secret)).cloned().collect();
+            let revoked: Vec<String> = record
+                .secrets()
+                .filter(|secret| self.is_revoked(&record, secret))
+                .map(|secret| key_id(secret))
+                .collect();
             if !revoked.is_empty() {
-                revoked.iter().for_each(|secret| record.revoke(secret));
+                record.revoked.extend(revoked);
                 store.write(&record)?;
             }
         }
@@ -205,7 +209,11 @@ impl Registry {
 impl Board {
     /// Revokes all its tokens, and marks it as removed. Returns whether its file does not say so yet.
     pub fn remove(&mut self) -> bool {
+        let may_have_other_token = self.record.is_rotating() || self.standing == Standing::Conflict;
         self.revoke_all_but(None);
+        if may_have_other_token {
+            self.record.token = None;
+        }
         self.record.state = State::Removed;
         self.stored.state != State::Removed
     }

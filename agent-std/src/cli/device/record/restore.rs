@@ -265,8 +265,8 @@ impl Restore {
         let record = &mut board.record;
         if record.token.is_none() {
             return Err(format!(
-                "This cluster directory does not have the last token of {}. Use the one that has made it, or pass the \
-                 board's image",
+                "This cluster directory does not know which token {} has. Pass the board's image, use the directory \
+                 that changed it last, or add it again with `device setup`",
                 record.name
             )
             .into());
