@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use agent_base::board_token::policy_name;
+use agent_base::board_token::{is_policy_name, policy_name};
 use agent_core::wire::channel::ROLE;
 use serde_json::Value;
 
@@ -48,11 +48,17 @@ impl BoardAcls {
             let has_policy = links(token, "Policies").any(|link| link["ID"].as_str() == policy);
             let is_described = described(token).eq_ignore_ascii_case(&description);
             let has_no_other = links(token, "Policies").next().is_none();
-            has_policy && has_role(token) || is_described && (has_policy || has_role(token) || has_no_other)
+            has_policy && has_role(token) || is_described && (has_policy || has_no_other)
         };
         let keys = policy.into_iter().chain([description.as_str()]);
         let positions: BTreeSet<&usize> = keys.filter_map(|key| self.positions.get(key)).flatten().collect();
-        let mut own: Vec<&Value> = positions.into_iter().map(|at| &self.tokens[*at]).filter(is_own).collect();
+        let candidates = positions.iter().map(|at| &self.tokens[**at]);
+        let mut own: Vec<&Value> = candidates.clone().filter(is_own).collect();
+        // The user may have exchanged its policy. If the board has a regular token, such a one is a clone for another board.
+        if own.is_empty() && policy.is_some() {
+            let is_of_other_board = |token| links(token, "Policies").any(|link| is_policy_name(text(link, "Name")));
+            own.extend(candidates.filter(|token| has_role(token) && !is_of_other_board(*token)));
+        }
         own.sort_by_key(|token| std::cmp::Reverse(token["CreateIndex"].as_u64()));
         own
     }
@@ -128,7 +134,8 @@ mod tests {
         tokens.push(json!({ "AccessorID": "d", "Description": "board oven (not confirmed yet)" }));
         let mut narrowed = described("e", json!([{ "ID": "q" }]));
         narrowed["Roles"] = json!([{ "Name": ROLE }]);
+        assert_eq!(ids(&BoardAcls::new(policies.to_vec(), vec![narrowed.clone()]), "oven"), ["e"]);
         tokens.push(narrowed);
-        assert_eq!(ids(&BoardAcls::new(policies.to_vec(), tokens), "oven"), ["a", "b", "d", "e"]);
+        assert_eq!(ids(&BoardAcls::new(policies.to_vec(), tokens), "oven"), ["a", "b", "d"]);
     }
 }
