@@ -213,9 +213,11 @@ fn a_restore_admits_every_token_that_a_board_may_have() -> Result<()> {
     }
     assert_eq!(fleet.roles(&late)?, ["lictor-board", "lictor-site-acme"]);
     assert_eq!(fleet.provision("late", &format!("{key} -rotate"))?, new_late);
+    fleet.device("set", "late -site=bolt")?;
     fleet.device("remove", "late")?;
     refuses(fleet.device("restore", "late -force"), "does not know which token");
-    fleet.device("restore", "boards/late.img -force")?;
+    refuses(fleet.device("restore", "boards/late.img -force"), "choose with -site");
+    says(fleet.device("restore", "boards/late.img -force -site=bolt"), "at the site bolt");
     assert!(fleet.roles(&late).is_err(), "only the token of the image returns");
     fleet.beat("late", &new_late)?;
     says(fleet.policy("gate"), "service \"door\"");

@@ -40,7 +40,11 @@ pub(crate) const SPEC: Spec = Spec {
                     "For an image: a service that the firmware registers. The default is thermo.",
                 ),
                 flags::list("watch-key", "key", "For an image: a key that the firmware watches."),
-                flags::text("site", "name", "For an image that had no room to name a site: its site."),
+                flags::text(
+                    "site",
+                    "name",
+                    "For an image that had no room to name a site, or differs from the record: its site.",
+                ),
                 flags::switch("no-site", "Such an image is of a board without a site."),
             ];
             options::cluster(command).args(for_images.map(flags::advanced)).args([

@@ -111,10 +111,11 @@ impl Restore {
             return Ok(());
         }
         let name = board.record.name.clone();
-        if board.record.token.is_some() && board.stored.state != State::Removed && board.record.state == State::Removed
+        if board.stored.token.is_some() && board.stored.state != State::Removed && board.record.state == State::Removed
         {
+            let argument = if board.record.token.is_some() { &name } else { "IMAGE" };
             context.say(&format!(
-                "{name} was removed in the web UI or elsewhere. `device restore -force {name}` undoes that"
+                "{name} was removed in the web UI or elsewhere. `device restore -force {argument}` undoes that"
             ));
         }
         let valid = board.valid_tokens().count();
@@ -148,7 +149,9 @@ impl Restore {
         let is_forced = selection.consent == Consent::Force;
         let mut images = selection.images.clone();
         if images.is_empty() && board.record.settings.is_none() {
-            images.extend(registry.own_image(&name));
+            // The user has not named this image, so it must not choose the token that returns.
+            let is_usable = |image: &Image| !is_forced || board.record.token.as_ref() == Some(&image.secret);
+            images.extend(registry.own_image(&name).filter(is_usable));
         }
         let predecessors: Vec<String> = images.iter().filter_map(Image::predecessor).collect();
         images.retain(|image| !predecessors.contains(&image.secret));

@@ -37,7 +37,7 @@ pub struct Image {
 #[derive(Default)]
 pub struct Additions {
     pub needs: Needs,
-    /// For an image that had no room for the site.
+    /// For an image that had no room for the site, or that names another one than the record.
     pub site: Wanted,
 }
 
@@ -147,7 +147,20 @@ impl Registry {
     ) -> Result<(), Error> {
         let bound = board.tokens.iter().flat_map(board_acls::sites).next();
         let mut record = board.record.clone();
+        let is_known = board.stored.state != State::Absent || !board.stamp.revision.changes.is_empty();
         record.site = match (&image.site, record.site.take().or(bound)) {
+            // The board may have moved since, or the image may be that of an earlier board with this name.
+            (Recorded::Site(site), known) if is_known && known.as_ref() != Some(site) => {
+                if additions.site == Wanted::Unchanged {
+                    let why = format!(
+                        "it names the site {site}, but {} is {}: choose with -site or -no-site of `device restore`",
+                        record.name,
+                        board.record.place()
+                    );
+                    return Err(Error::invalid(&image.path, why));
+                }
+                additions.site.or(None)
+            }
             (Recorded::Site(site), _) => Some(site.clone()),
             (Recorded::NoSite, known) | (_, known @ Some(_)) => known,
             _ if additions.site != Wanted::Unchanged => additions.site.or(None),
