@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use agent_base::board_token::{is_policy_name, policy_name};
+use agent_base::board_token::policy_name;
 use agent_core::wire::channel::ROLE;
 use serde_json::Value;
 
@@ -52,15 +52,17 @@ impl BoardAcls {
         };
         let keys = policy.into_iter().chain([description.as_str()]);
         let positions: BTreeSet<&usize> = keys.filter_map(|key| self.positions.get(key)).flatten().collect();
-        let candidates = positions.iter().map(|at| &self.tokens[**at]);
-        let mut own: Vec<&Value> = candidates.clone().filter(is_own).collect();
-        // The user may have exchanged its policy. If the board has a regular token, such a one is a clone for another board.
-        if own.is_empty() && policy.is_some() {
-            let is_of_other_board = |token| links(token, "Policies").any(|link| is_policy_name(text(link, "Name")));
-            own.extend(candidates.filter(|token| has_role(token) && !is_of_other_board(*token)));
-        }
+        let mut own: Vec<&Value> = positions.into_iter().map(|at| &self.tokens[*at]).filter(is_own).collect();
         own.sort_by_key(|token| std::cmp::Reverse(token["CreateIndex"].as_u64()));
         own
+    }
+
+    /// Whether a token has a board's description and the role, but only other policies. It may be that board's token with an
+    /// exchanged policy, or a clone for another board. Only the user knows.
+    pub fn has_similar_token(&self, board: &str) -> bool {
+        let own = self.tokens_of(board);
+        let described = self.positions.get(&description(board).to_ascii_lowercase()).into_iter().flatten();
+        described.map(|at| &self.tokens[*at]).any(|token| has_role(token) && !own.contains(&token))
     }
 }
 
@@ -132,10 +134,6 @@ mod tests {
         let mut tokens = Vec::from(tokens.map(|(id, policies)| described(id, policies)));
         // As version 0.3.0 stores it. Never change this text.
         tokens.push(json!({ "AccessorID": "d", "Description": "board oven (not confirmed yet)" }));
-        let mut narrowed = described("e", json!([{ "ID": "q" }]));
-        narrowed["Roles"] = json!([{ "Name": ROLE }]);
-        assert_eq!(ids(&BoardAcls::new(policies.to_vec(), vec![narrowed.clone()]), "oven"), ["e"]);
-        tokens.push(narrowed);
         assert_eq!(ids(&BoardAcls::new(policies.to_vec(), tokens), "oven"), ["a", "b", "d"]);
     }
 }

@@ -58,6 +58,8 @@ pub struct Outcome {
     pub token_deleted: bool,
     /// ACLs are on, but the board has neither a token nor a policy that `device provision` has created.
     pub token_not_found: bool,
+    /// See [`BoardAcls::has_similar_token`].
+    pub similar_token_stays: bool,
     /// The agent of a machine has registered the node.
     pub node_stays: bool,
     /// The board still takes part in gossip, so its node returns.
@@ -90,6 +92,7 @@ impl Removal {
             outcome: Outcome {
                 token_deleted: !tokens.is_empty(),
                 token_not_found: acls.is_some() && has_no_acls,
+                similar_token_stays: acls.is_some_and(|acls| acls.has_similar_token(name)),
                 node_stays,
                 still_alive: !node_stays && found.is_alive,
             },
@@ -173,6 +176,17 @@ mod tests {
         let node = ["/v1/agent/force-leave/Oven", "/v1/catalog/deregister", "/v1/kv/lictor/board-ids/oven"];
         assert_eq!(paths(&removal), [&["/v1/acl/token/t"], &node[..], &["/v1/acl/policy/p"]].concat());
         assert!(removal.outcome.still_alive);
+        assert!(!removal.outcome.similar_token_stays);
+    }
+
+    #[test]
+    fn a_token_with_other_policies_is_reported_and_stays() {
+        let roles = [json!({ "Name": "lictor-board" })];
+        let token = json!({ "Description": "board oven", "Policies": [{ "ID": "q" }], "Roles": roles });
+        let acls = BoardAcls::new(vec![json!({ "ID": "p", "Name": "lictor-board-oven" })], vec![token]);
+        let removal = Removal::new(OVEN, true, Some(NodeKind::Board), Some(&acls)).unwrap();
+        assert!(removal.tokens.is_empty());
+        assert!(removal.outcome.similar_token_stays);
     }
 
     #[test]

@@ -77,6 +77,7 @@ export const told = {
   nothingLeft: (/** @type {string} */ name) => `Nothing of the board ${name} is left. If it still runs, its node returns.`,
   tokenDeleted: (/** @type {string} */ name) => `The token of ${name} is deleted.`,
   tokenNotFound: (/** @type {string} */ name) => `No token of ${name} was found. If you have created one yourself, delete it on the page ACLs.`,
+  similarTokenStays: (/** @type {string} */ name) => `A token "board ${name}" with other policies still works. If it belongs to this board, delete it on the page ACLs.`,
   nodeStays: (/** @type {string} */ name) => `The node ${name} stays, because the agent of a machine has registered it.`,
   stillAlive: (/** @type {string} */ name) => `${name} still counts as a live member: it has the gossip key, and its node returns while it runs. Switch it off or block it in the network, and remove it again.`,
   otherDatacenter: 'Open the web UI of an agent in that datacenter.',

@@ -87,7 +87,12 @@ function remove(view, name, isRepeated) {
     if (!done) return /** @type {Result} */ (['passing', told.nothingLeft(name)]);
     const isLeft = done.NodeStays || done.StillAlive;
     const first = isLeft ? done.TokenDeleted && told.tokenDeleted(name) : told.removed(name, done.TokenDeleted);
-    const rest = [done.TokenNotFound && !isLeft && told.tokenNotFound(name), done.NodeStays && told.nodeStays(name), done.StillAlive && told.stillAlive(name)].filter(Boolean);
+    const rest = [
+      done.TokenNotFound && !isLeft && told.tokenNotFound(name),
+      done.SimilarTokenStays && told.similarTokenStays(name),
+      done.NodeStays && told.nodeStays(name),
+      done.StillAlive && told.stillAlive(name),
+    ].filter(Boolean);
     return /** @type {Result} */ ([rest.length ? 'warning' : 'passing', [first, ...rest].filter(Boolean).join(' '), done.StillAlive && again]);
   };
   perform(view, work, again);

@@ -140,6 +140,13 @@ fn remove_board(context: &mut Context<'_>, access: &Access, nodes: &Nodes, name:
              that yourself"
         ));
     }
+    // The record may have found that token by its secret.
+    if outcome.similar_token_stays && board_acls::read(client)?.has_similar_token(name) {
+        context.complain(&format!(
+            "Warning: a token with the description \"board {name}\" still works, because it was given other policies by \
+             hand. If it is this board's, delete it with `acl token delete`"
+        ));
+    }
     if outcome.node_stays {
         context.complain(&format!(
             "Warning: the node {name} stays, because the agent of a machine has registered it. If no machine has this \

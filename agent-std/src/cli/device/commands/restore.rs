@@ -43,7 +43,7 @@ pub(crate) const SPEC: Spec = Spec {
                 flags::text(
                     "site",
                     "name",
-                    "For an image that had no room to name a site, or differs from the record: its site.",
+                    "For an image that had no room to name a site, or names another than the record: its site.",
                 ),
                 flags::switch("no-site", "Such an image is of a board without a site."),
             ];
