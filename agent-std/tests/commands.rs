@@ -117,7 +117,8 @@ async fn summaries_only_mention_consul_under_that_name() {
     for group in commands().iter().filter(|spec| matches!(spec.kind, CommandKind::Group)) {
         let args: Vec<&str> = group.path.split(' ').chain(["-h"]).collect();
         let help = run_as("lictor", &args).await.1;
-        let (_, list) = help.split_once("\nSubcommands:\n").unwrap();
+        let heading = if group.path == "device" { "\nBoards:\n" } else { "\nSubcommands:\n" };
+        let (_, list) = help.split_once(heading).unwrap();
         assert!(!list.contains("Consul"), "{help}");
     }
     let help = run_as("consul", &["snapshot", "-h"]).await.1;
