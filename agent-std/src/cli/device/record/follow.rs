@@ -21,6 +21,7 @@ impl Board {
             self.record.revoke(secret);
         }
         match self.record.revision.compare(&self.stamp.revision) {
+            Cluster::Behind if self.was_removed() => self.follow_acls(),
             Cluster::Behind => {}
             Cluster::Same => self.follow_acls(),
             Cluster::Diverged if self.record.is_admitted() => {
@@ -48,6 +49,14 @@ impl Board {
         if self.record.secrets().next().is_some_and(|secret| !self.has_token(secret)) {
             self.standing = Standing::Lost;
         }
+    }
+
+    /// Whether the cluster has had this hardware, and has revoked its token and deleted its policy since. That also ends a
+    /// rotation whose command was killed before it had created the new token.
+    fn was_removed(&self) -> bool {
+        let theirs = &self.stamp.revision;
+        let has_had_it = !theirs.changes.is_empty() && theirs.hardware == self.record.revision.hardware;
+        has_had_it && self.record.valid_token().is_none() && self.tokens.is_empty() && self.policy.is_none()
     }
 
     fn follow_stamp(&mut self, revoked: &BTreeSet<String>) {
