@@ -140,12 +140,8 @@ fn remove_board(context: &mut Context<'_>, access: &Access, nodes: &Nodes, name:
              that yourself"
         ));
     }
-    // The record may have found that token by its secret.
-    if outcome.similar_token_stays && board_acls::read(client)?.has_similar_token(name) {
-        context.complain(&format!(
-            "Warning: a token with the description \"board {name}\" still works, because it was given other policies by \
-             hand. If it is this board's, delete it with `acl token delete`"
-        ));
+    if let Some(registry) = &registry {
+        registry.warn_of_similar_token(context, name);
     }
     if outcome.node_stays {
         context.complain(&format!(

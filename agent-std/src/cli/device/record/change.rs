@@ -14,7 +14,11 @@ use super::{
 };
 use crate::cli::{
     context::Context,
-    device::{cluster::remote, error::Error, image::site::Wanted},
+    device::{
+        cluster::{board_acls, remote},
+        error::Error,
+        image::site::Wanted,
+    },
 };
 
 /// What the user wants to do to a board.
@@ -133,6 +137,9 @@ impl Registry {
                 "Warning: no old token of {name} was found. If it has one that was made by hand, delete that yourself"
             ));
         }
+        if intent.is_replacement() {
+            self.warn_of_similar_token(context, &name);
+        }
         if may_run && !self.is_emulated(&name) {
             context.complain(&format!(
                 "Warning: the old {name} may still run. Switch it off, because the new one has its name"
@@ -146,6 +153,18 @@ impl Registry {
         match self.refresh().and_then(|()| changes.iter().try_for_each(|change| self.revert_one(change))) {
             Ok(()) => cause,
             Err(reversal) => Error::NotReverted { cause: cause.into(), reversal: reversal.into() },
+        }
+    }
+
+    /// Warns if a revocation has left a token that may be the board's.
+    pub fn warn_of_similar_token(&self, context: &mut Context<'_>, name: &str) {
+        // The record may have found that token by its secret, and deleted it since the list was read.
+        let is_gone = || board_acls::read(&self.access.client).is_ok_and(|acls| !acls.has_similar_token(name));
+        if self.acls.has_similar_token(name) && !is_gone() {
+            context.complain(&format!(
+                "Warning: a token with the description \"board {name}\" still works, because it was given other \
+                 policies by hand. If it is this board's, delete it with `acl token delete`"
+            ));
         }
     }
 

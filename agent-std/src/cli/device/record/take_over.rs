@@ -116,6 +116,7 @@ impl Registry {
         if self.is_revoked(&board.record, &image.secret) {
             return Ok(());
         }
+        self.find_token_of(board, image)?;
         let is_lost = !board.record.admits(&image.secret) && !board.has_token(&image.secret);
         if is_lost {
             let predecessor = image.predecessor().filter(|secret| !self.is_revoked(&board.record, secret));
@@ -145,6 +146,7 @@ impl Registry {
         predecessor: Option<String>,
         additions: &Additions,
     ) -> Result<(), Error> {
+        self.find_token_of(board, image)?;
         let bound = board.tokens.iter().flat_map(board_acls::sites).next();
         let mut record = board.record.clone();
         let is_known = board.stored.state != State::Absent || !board.stamp.revision.changes.is_empty();
@@ -185,6 +187,21 @@ impl Registry {
         }
         board.record = record;
         board.standing = Standing::Lost;
+        Ok(())
+    }
+
+    /// Looks for the image's token by its secret, in case its policy was exchanged by hand.
+    fn find_token_of(&self, board: &mut Board, image: &Image) -> Result<(), Error> {
+        let name = board.record.name.clone();
+        if board.stored.state == State::Absent
+            && !board.has_token(&image.secret)
+            && let Some(token) = board_acls::find_token(&self.acls, &self.access.client, &name, &image.secret)?
+            // Any other token was made by hand, and several boards may share it.
+            && token.description.eq_ignore_ascii_case(&board_acls::description(&name))
+        {
+            board.tokens.push(token);
+            board.follow(&self.revoked_of(&name));
+        }
         Ok(())
     }
 
