@@ -21,7 +21,7 @@ pub struct Edit {
     pub image: Option<Image>,
     /// Fields that get their defaults, or `node_meta.KEY`.
     pub unset: Vec<String>,
-    /// The fields of a JSON file, or of a table's row.
+    /// The fields of a JSON file, or of a table's row. An object only changes the keys that it has, unless it is empty.
     pub fields: Map<String, Value>,
     pub remote: Option<bool>,
     pub heartbeat: Option<String>,
@@ -85,7 +85,10 @@ impl Edit {
             }
         }
         for (name, value) in &self.fields {
-            fields[name] = value.clone();
+            match (&mut fields[name], value) {
+                (Value::Object(present), Value::Object(named)) if !named.is_empty() => present.extend(named.clone()),
+                (present, _) => *present = value.clone(),
+            }
         }
         let mut after: Input = serde_json::from_value(fields).map_err(|why| self.invalid(why))?;
         after.remote = self.remote.unwrap_or(after.remote);
