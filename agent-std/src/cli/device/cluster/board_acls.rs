@@ -122,7 +122,8 @@ pub fn roles_for(
     Ok(wanted.iter().map(|(name, _)| known[name].clone()).collect())
 }
 
-/// Returns a board's token with links to its policy and to `roles`, and to no other site. It keeps all other links.
+/// Returns a board's token with links to `roles`, and to no other site. It keeps all other links. It only gets the `policy`
+/// if it has no rights, because the user may have exchanged that for narrower ones.
 pub fn linked(token: &AclToken, policy: &str, roles: &[String]) -> AclToken {
     let add = |links: &mut Vec<AclLink>, id: &str| {
         if links.iter().all(|link| link.id != id) {
@@ -130,21 +131,36 @@ pub fn linked(token: &AclToken, policy: &str, roles: &[String]) -> AclToken {
         }
     };
     let mut linked = token.clone();
-    add(linked.policies.get_or_insert_default(), policy);
+    if !has_rights(token) {
+        add(linked.policies.get_or_insert_default(), policy);
+    }
     let links = linked.roles.get_or_insert_default();
     links.retain(|link| site::of_role(&link.name).is_none() || roles.contains(&link.id));
     roles.iter().for_each(|id| add(links, id));
     linked
 }
 
-/// Whether a token has any policy.
-pub fn has_policies(token: &AclToken) -> bool {
-    token.policies.as_ref().is_some_and(|links| !links.is_empty())
+/// Returns a new token with the same rights.
+pub fn rights_of(token: &AclToken) -> AclToken {
+    let AclToken { policies, roles, service_identities, node_identities, templated_policies, .. } = token.clone();
+    AclToken { policies, roles, service_identities, node_identities, templated_policies, ..AclToken::default() }
 }
 
-/// Whether a token has a policy, and the roles of a board at this site.
+/// Whether a token has a policy, an identity, or another role than those of [`roles_for`].
+fn has_rights(token: &AclToken) -> bool {
+    fn has_any<T>(list: &Option<Vec<T>>) -> bool {
+        list.as_ref().is_some_and(|list| !list.is_empty())
+    }
+    has_any(&token.policies)
+        || has_any(&token.service_identities)
+        || has_any(&token.node_identities)
+        || has_any(&token.templated_policies)
+        || token.roles.iter().flatten().any(|link| !is_role_name(&link.name) && site::of_role(&link.name).is_none())
+}
+
+/// Whether a token has rights, and the roles of a board at this site.
 pub fn is_linked(token: &AclToken, site: Option<&str>) -> bool {
-    has_policies(token) && token.roles.iter().flatten().any(|link| is_role_name(&link.name)) && sites(token).eq(site)
+    has_rights(token) && token.roles.iter().flatten().any(|link| is_role_name(&link.name)) && sites(token).eq(site)
 }
 
 fn put<T: Serialize + DeserializeOwned>(client: &Client, path: &str, object: T) -> Result<T, ClientError> {

@@ -153,25 +153,17 @@ impl Registry {
         let client = &self.access.client;
         let roles = board_acls::roles_for(client, &mut self.roles, board.record.site.as_deref())?;
         let policy = board_acls::write_policy(client, &board.record.name, board.policy.clone(), &board.record.rules)?;
-        let had_policy = board.policy.replace(policy.clone()).is_some();
+        board.policy = Some(policy.clone());
         let record = &board.record;
         let mut tokens: Vec<AclToken> = board.tokens.iter().rev().cloned().collect();
         if board.standing == Standing::Clear {
-            // A rotation keeps the policies that the user has chosen for the old token.
-            let policies = board.valid_tokens().next().and_then(|token| token.policies.clone());
+            // A rotation keeps the rights that the user has chosen for the old token.
+            let rights = board.valid_tokens().next().map(board_acls::rights_of).unwrap_or_default();
             let missing = record.secrets().filter(|secret| !board.has_token(secret));
-            tokens.extend(missing.map(|secret| AclToken {
-                secret_id: secret.clone(),
-                policies: policies.clone(),
-                ..AclToken::default()
-            }));
+            tokens.extend(missing.map(|secret| AclToken { secret_id: secret.clone(), ..rights.clone() }));
         }
         for token in tokens.iter_mut().filter(|token| !record.is_revoked(&token.secret_id)) {
             let mut wanted = board_acls::linked(token, &policy.id, &roles);
-            // The user may have exchanged the policy for a narrower one.
-            if had_policy && board_acls::has_policies(token) {
-                wanted.policies.clone_from(&token.policies);
-            }
             wanted.description = board.description_of(token);
             if wanted != *token {
                 *token = board_acls::write_token(client, &record.name, &wanted)?;
@@ -225,7 +217,7 @@ impl Board {
         has_rules && !self.lacks_token() && self.valid_tokens().all(is_right)
     }
 
-    /// Whether a token has only other policies than the board's own, so that its rules have no effect.
+    /// Whether a token has only other rights than the board's policy, so that its rules have no effect.
     pub fn ignores_rules(&self) -> bool {
         let Some(policy) = &self.policy else { return false };
         self.valid_tokens().any(|token| token.policies.iter().flatten().all(|link| link.id != policy.id))

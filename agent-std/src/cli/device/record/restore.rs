@@ -17,7 +17,7 @@ use crate::cli::{
     device::{
         cluster::policy::{self, Needs},
         error::Error,
-        image::site::Recorded,
+        image::site::{Recorded, Wanted},
     },
 };
 
@@ -190,7 +190,9 @@ impl Restore {
                 policy::STOCK_SERVICE
             ));
         }
-        if image.site != board.record.site.clone().map_or(Recorded::NoSite, Recorded::Site) {
+        let site = &board.record.site;
+        let is_chosen = self.additions.site != Wanted::Unchanged && self.additions.site.or(None) == *site;
+        if !is_chosen && image.site != site.clone().map_or(Recorded::NoSite, Recorded::Site) {
             context.complain(&format!(
                 "Warning: {name} is {}, which its image does not say. If it was moved after the snapshot, repeat that \
                  with `device set`",
@@ -256,6 +258,11 @@ impl Restore {
         } else {
             report.restored += 1;
             context.say(&format!("{} {name}, {}", self.verb("Restored", "Would restore"), board.record.place()));
+            if board.ignores_rules() {
+                context.complain(&format!(
+                    "Warning: the token of {name} has only the rights that it was given by hand, and not its policy"
+                ));
+            }
         }
         if board.record.is_rotating() {
             context.say(&format!("Both tokens of {name} hold until `device rotate {name}` has succeeded"));

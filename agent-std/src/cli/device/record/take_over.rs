@@ -116,7 +116,10 @@ impl Registry {
         if self.is_revoked(&board.record, &image.secret) {
             return Ok(());
         }
-        self.find_token_of(board, image)?;
+        // Beside a confirmed token, the image may be that of replaced hardware.
+        if board.valid_tokens().all(board_acls::is_unconfirmed) {
+            self.find_token_of(board, image)?;
+        }
         let is_lost = !board.record.admits(&image.secret) && !board.has_token(&image.secret);
         if is_lost {
             let predecessor = image.predecessor().filter(|secret| !self.is_revoked(&board.record, secret));
