@@ -39,8 +39,12 @@ impl Access {
     /// For a command that also works with Consul's servers, or with a lesser token. Without `-cluster`, a directory only
     /// counts if it is certain to be this cluster's, and no token is taken from it.
     pub fn optional(context: &Context<'_>, matches: &ArgMatches) -> Result<Self, Error> {
+        Access::with_client(context, matches, Client::for_cluster(context, matches)?)
+    }
+
+    /// Like [`Access::optional`], for a command that has its client. A token file may be a pipe, which can only be read once.
+    pub fn with_client(context: &Context<'_>, matches: &ArgMatches, client: Client) -> Result<Self, Error> {
         let given = flags::cluster(context, matches)?;
-        let client = Client::for_folder(context, matches, given.as_deref())?;
         if let Some(datacenter) = flags::value(matches, "datacenter").filter(|name| !name.is_empty())
             && !client.members()?.iter().any(|member| member.is_in(Some(datacenter)))
         {
