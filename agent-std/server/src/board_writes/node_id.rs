@@ -16,7 +16,7 @@ use agent_health::{
 use agent_rpc::RpcError;
 use agent_store::state::{State, command::Command};
 
-/// Checks that a board may give its node this ID. `device provision -replace` and `device remove` let it choose again.
+/// Checks that a board may give its node this ID. `device replace` and `device remove` let it choose again.
 pub(crate) fn check(state: &State, node: &str, id: &str) -> Result<(), RpcError> {
     let former = match state.node(node) {
         Some(entry) => entry.node.id.as_bytes(),

@@ -55,13 +55,17 @@ pub(super) fn report(context: &mut Context<'_>, server: &mut Server) -> Result<(
         };
     }
     let list = |names: BTreeSet<&str>| agent_base::text::one_line(&Vec::from_iter(names).join(", "));
+    let has_boards = !outdated.is_empty() || !unknown.is_empty();
     if !outdated.is_empty() {
         context.say(&format!("These boards need new settings: {}", list(outdated)));
-        context.say("Connect each by USB, and run `device set NAME -cable`. An emulated board only needs its NAME.");
     }
     if !unknown.is_empty() {
         context
             .say(&format!("These need new settings if they are boards or devices that have {old}: {}", list(unknown)));
+    }
+    if has_boards {
+        context
+            .say("Connect each board by USB, and run `device set NAME -cable`. An emulated one only needs its NAME.");
     }
     for config in folder::configs(&server.home.cluster())?.iter().filter(|config| config.name != NAME) {
         context.say(&format!(

@@ -168,7 +168,8 @@ impl Backup {
         snapshot::restore_for_setup(context, server, &self.snapshot)?;
         take_valid_token(context, server, &files)?;
         context.say(&format!(
-            "The server is as in {path}. Later changes are lost, and tokens deleted since then are valid again."
+            "The server is as in {path}. Later changes are lost, and tokens deleted since then are valid again, except \
+             those of removed boards."
         ));
         let client = server.connect(context, &server.management_token())?;
         context.say("If you have removed a board in the web UI since then, pass it to `device remove` again.");

@@ -81,7 +81,7 @@ async fn look_up(api: &Api, ask: &ApiRequest, node: &str) -> std::result::Result
     let request = NodeRequest { datacenter: api.settings.datacenter.clone(), node: node.to_owned(), options };
     let found: HealthChecksReply = api.rpc.call("Health.NodeChecks", &request).await?;
     Ok(match found.health_checks.iter().flatten().find(|check| check.check_id == SERF_HEALTH) {
-        // `device provision -replace` makes the former board leave, and its node must stay.
+        // `device replace` makes the former board leave, and its node must stay.
         Some(check) if check.status == CRITICAL && Awaited::of(check) != Some(Awaited::Spare) => Found::FailedNode,
         Some(check) if RemoteRecord::of(check).is_some() => Found::LiveRemoteBoard,
         _ => Found::Other,

@@ -68,7 +68,7 @@ pub(crate) const SPEC: Spec = Spec {
             may be left out. -out is a directory, and gets an image for each board.\n\n\
             A sleeping device gets its name and its own key (-key-file) instead of seeds and gossip keys.\n\n\
             $ {cmd} device provision -remote -out=pump.img pump\n\
-            $ {cmd} device provision -each=boards.csv -out=boards\n\
+            $ {cmd} device provision -cluster=cluster -each=boards.csv -out=boards\n\
             $ {cmd} device provision -encrypt-file=gossip.key -out=board.img board.json\n\
             $ {cmd} device provision -encrypt-file=gossip.key -port=/dev/ttyUSB0 board.json",
     kind: CommandKind::Leaf {
@@ -273,6 +273,11 @@ fn plan(
     }
     let named = edit.apply(&Input::default())?;
     if !named.wifi.is_empty() && board.record.settings.as_ref().is_some_and(|settings| settings.wifi != named.wifi) {
+        if intent != Intent::Add && edit.wifi_password.is_none() && !board.record.wifi_password.is_empty() {
+            context.complain(&format!(
+                "Warning: {name} loses its Wi-Fi password. If the new network has one, pass -wifi-password-file"
+            ));
+        }
         edit.wifi_password.get_or_insert_default();
     }
     let change = registry.plan(context, &name, board, intent, edit)?;

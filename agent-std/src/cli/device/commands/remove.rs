@@ -119,6 +119,9 @@ fn remove_board(context: &mut Context<'_>, access: &Access, nodes: &Nodes, name:
     if let Some(error) = unrecorded {
         context.complain(&format!("Warning: the record of {name} is unchanged. {error}"));
     }
+    if let Some(registry) = &registry {
+        registry.warn_of_similar_token(context, name);
+    }
     let emulator = access.directory.as_deref().map(|directory| Emulator::new(directory, name));
     let is_emulated = emulator.as_ref().is_some_and(Emulator::exists);
     let acls = registry.as_ref().map(|registry| &registry.acls);
@@ -139,9 +142,6 @@ fn remove_board(context: &mut Context<'_>, access: &Access, nodes: &Nodes, name:
             "Warning: no token of {name} was found. If it has one that was made by hand, delete \
              that yourself"
         ));
-    }
-    if let Some(registry) = &registry {
-        registry.warn_of_similar_token(context, name);
     }
     if outcome.node_stays {
         context.complain(&format!(

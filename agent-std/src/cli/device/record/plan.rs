@@ -105,6 +105,15 @@ impl Registry {
                 "Warning: the Wi-Fi password stays. -wifi-password-file changes it, and is empty for an open network",
             );
         }
+        if let Some(settings) = record.settings.as_ref().filter(|settings| !settings.seeds.is_empty())
+            && !edit.fields.contains_key("seeds")
+            && !self.defaults()?.has_seeds_of(settings)
+        {
+            context.complain(&format!(
+                "Warning: {name} keeps its own seeds, {}. `device set -unset=seeds` gives it the servers' current addresses",
+                settings.seeds.join(", ")
+            ));
+        }
         self.check_site(&board)?;
         self.defaults()?.warn_of_servers(context)?;
         let planned = std::mem::replace(&mut board.record, before.clone());
