@@ -366,6 +366,14 @@ fn a_board_is_removed_with_its_token_and_its_policy(site: &mut Site) -> Result<(
     })?;
     assert!(!is_left(site, "spare")?);
 
+    site.cluster.provision("gate", &[])?;
+    let similar =
+        r#"{"Description": "board gate", "Policies": [{"Name": "acls"}], "Roles": [{"Name": "lictor-board"}]}"#;
+    site.cluster.request("PUT", "/v1/acl/token", similar)?;
+    site.open("nodes/gate")?;
+    site.browser.confirm("Remove")?;
+    site.ends("warning", "with other policies still works")?;
+
     // A board that runs returns, which is no success.
     site.open("nodes/oven")?;
     site.browser.click("Remove")?;

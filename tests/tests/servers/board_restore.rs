@@ -1,6 +1,6 @@
 //! After a restore, boards come back from their records or images, and those that were locked out on purpose do not.
 
-use std::{fs, net::SocketAddr, process::Command, time::Duration};
+use std::{fs, io::Write, net::SocketAddr, process::Command, time::Duration};
 
 use agent_embedded::provision::Settings;
 use agent_tests::{
@@ -11,6 +11,7 @@ use agent_tests::{
     secure_cluster::SecureCluster,
     wait,
 };
+use serde_json::{Value, json};
 
 pub struct Fleet(pub SecureCluster);
 
@@ -52,14 +53,26 @@ impl Fleet {
         Ok(())
     }
 
+    fn token(&self, secret: &str) -> Result<Value> {
+        self.0.servers[0].request("GET", "/v1/acl/token/self", secret, "")
+    }
+
     pub fn roles(&self, token: &str) -> Result<Vec<String>> {
-        let own = self.0.servers[0].request("GET", "/v1/acl/token/self", token, "")?;
+        let own = self.token(token)?;
         Ok(list(&own["Roles"]).iter().map(|role| text(role, "Name").to_owned()).collect())
     }
 
     fn delete_token(&self, token: &str) -> Result<()> {
-        let own = self.0.servers[0].request("GET", "/v1/acl/token/self", token, "")?;
+        let own = self.token(token)?;
         self.0.request("DELETE", &format!("/v1/acl/token/{}", text(&own, "AccessorID")), "").map(drop)
+    }
+
+    /// Exchanges the token's policy for `rights`, which go into its `field`.
+    fn exchange_policy(&self, token: &str, field: &str, rights: Value) -> Result<()> {
+        let mut own = self.token(token)?;
+        own["Policies"] = json!([]);
+        own[field] = rights;
+        self.0.request("PUT", &format!("/v1/acl/token/{}", text(&own, "AccessorID")), &own.to_string()).map(drop)
     }
 
     pub fn policy(&self, name: &str) -> Result<String> {
@@ -348,6 +361,86 @@ fn a_record_follows_what_is_changed_by_hand() -> Result<()> {
 }
 
 #[test]
+fn a_token_with_other_rights_never_gets_its_policy_back() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let key = format!("-update-key={}", fleet.0.run(&["keygen"])?.trim());
+    fleet.0.manage(&["acl", "policy", "create", "-name=narrow", r#"-rules=node "pump" { policy = "write" }"#])?;
+    for (name, field, rights) in [
+        ("pump", "Policies", json!([{"Name": "narrow"}])),
+        ("gate", "NodeIdentities", json!([{"NodeName": "gate", "Datacenter": "dc1"}])),
+    ] {
+        let old = fleet.provision(name, &key)?;
+        fleet.exchange_policy(&old, field, rights)?;
+        let before = fleet.token(&old)?;
+        fleet.0.manage(&["acl", "policy", "delete", &format!("-name=lictor-board-{name}")])?;
+        says(fleet.device("restore", name), "only the rights that it was given by hand");
+        let new = fleet.provision(name, "-rotate")?;
+        for token in [fleet.token(&old)?, fleet.token(&new)?] {
+            assert_eq!([&token["Policies"], &token[field]], [&before["Policies"], &before[field]], "{name}");
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn an_old_image_finds_a_token_with_other_rights_unless_its_board_was_replaced() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let pump = fleet.provision("pump", "")?;
+    let gate = fleet.provision("gate", "-site=acme")?;
+    fleet.0.manage(&["acl", "policy", "create", "-name=narrow", r#"-rules=service "thermo" { policy = "write" }"#])?;
+    for token in [&pump, &gate] {
+        fleet.exchange_policy(token, "Policies", json!([{"Name": "narrow"}]))?;
+    }
+    fleet.forget_records()?;
+    says(fleet.device("restore", "boards/pump.img"), "already known: 1");
+    fleet.device("remove", "pump")?;
+    assert!(fleet.token(&pump).is_err());
+
+    let warning = "\"board gate\" still works";
+    says(fleet.device("provision", "gate -remote -replace -site=bolt -out=new.img"), warning);
+    fleet.forget_records()?;
+    refuses(fleet.device("restore", "boards/gate.img"), "the board has another token");
+    assert_eq!(fleet.roles(&gate)?, ["lictor-board", "lictor-site-acme"]);
+    says(fleet.device("remove", "gate"), warning);
+    refuses(fleet.device("remove", "gate"), warning);
+    Ok(())
+}
+
+#[test]
+fn a_cell_changes_only_its_own_setting() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let common = json!({
+        "network": {"address": "10.0.0.2/24", "gateway": "10.0.0.254"},
+        "node_meta": {"owner": "carol"},
+        "seeds": ["10.0.0.9:8300"],
+    });
+    fs::write(fleet.0.path("common.json"), common.to_string())?;
+    fs::write(fleet.0.path("boards.csv"), "name,meta.room,address\npump,cellar,10.0.0.7/24\n")?;
+    fleet.device("provision", "-remote -each=boards.csv -out=boards common.json")?;
+    fs::write(fleet.0.path("boards.csv"), "name,meta.room,address\npump,attic,10.0.0.8/24\n")?;
+    says(fleet.device("provision", "-remote -keep-token -each=boards.csv -out=boards"), "keeps its own seeds");
+    for value in ["attic", "10.0.0.8/24", "10.0.0.254", "carol"] {
+        says(fleet.device("show", "boards/pump.img"), value);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_snapshot_is_corrected_if_the_token_comes_from_a_pipe() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let pump = fleet.provision("pump", "")?;
+    fleet.snapshot("save")?;
+    fleet.device("set", "pump -site=acme")?;
+    let (reader, mut writer) = std::io::pipe()?;
+    writer.write_all(&fs::read(fleet.0.path("cluster/management-token"))?)?;
+    drop(writer);
+    let mut restore = fleet.0.command(&["snapshot", "restore", "-token-file=/dev/stdin", "old.snap"])?;
+    assert!(restore.stdin(reader).status()?.success());
+    assert_eq!(fleet.roles(&pump)?, ["lictor-board", "lictor-site-acme"]);
+    Ok(())
+}
+
+#[test]
 fn commands_at_once_lose_no_change_and_a_damaged_record_saves_no_token() -> Result<()> {
     let fleet = Fleet::start()?;
     let pump = fleet.provision("pump", "")?;
@@ -372,9 +465,8 @@ fn only_a_client_that_repeats_a_request_waits_for_the_next_connection() -> Resul
     let id = "00000000-0000-4000-8000-000000000001";
     let mut board = fleet.connect(&token)?;
     board.call(HEARTBEAT, &channel::heartbeat("pump", id, [192, 168, 1, 10].into(), 30))??;
-    let meta = serde_json::json!({"board": "pico-w", "lictor-start": "1 power"});
-    let node =
-        serde_json::json!({"Node": "pump", "ID": id, "Address": "192.168.1.10", "NodeMeta": meta, "Token": token});
+    let meta = json!({"board": "pico-w", "lictor-start": "1 power"});
+    let node = json!({"Node": "pump", "ID": id, "Address": "192.168.1.10", "NodeMeta": meta, "Token": token});
     board.call("Catalog.Register", &node)??;
     let management = fs::read_to_string(fleet.0.path("cluster/management-token"))?;
     let http = &Client::with_limit(fleet.0.servers[0].http.address(), Duration::from_secs(60));
