@@ -40,6 +40,7 @@ mod pico_w;
 mod qemu_boot;
 mod qemu_cluster;
 mod qemu_control;
+#[cfg(feature = "long")]
 mod qemu_crowd;
 mod qemu_device;
 mod qemu_dns;

@@ -130,7 +130,7 @@ fn rejoin(count: u8) -> Result<()> {
 
 #[test]
 fn a_real_server_that_rejoins_through_a_board_learns_all_boards() {
-    rejoin(if agent_tests::is_long() { 24 } else { 6 }).unwrap();
+    rejoin(24).unwrap();
 }
 
 #[test]
@@ -144,7 +144,6 @@ fn reads_a_large_encrypted_push_pull() {
 }
 
 #[test]
-#[ignore = "it builds another firmware"]
 fn tiny_firmware_reads_it_too() {
     run(&TINY, true).unwrap();
 }

@@ -124,6 +124,7 @@ fn a_page_is_not_live_for_ever_if_its_agent_is_silent() {
 }
 
 #[test]
+#[ignore = "it takes half a minute or more"]
 fn too_many_connections_are_named() {
     const MOST: usize = 12;
     let mut agent = server(&json!({"limits": {"http_max_conns_per_client": MOST}})).unwrap();

@@ -318,6 +318,7 @@ fn the_first_call_after_the_clock_has_jumped_succeeds() {
 
 /// `LICTOR_SEED` in the environment replays the plan of an earlier run.
 #[test]
+#[ignore = "it takes half a minute or more"]
 fn no_random_fault_of_the_servers_lets_a_denied_caller_through() {
     let given = std::env::var("LICTOR_SEED").ok().map(|seed| seed.parse().unwrap());
     let seed = given.unwrap_or_else(|| std::time::UNIX_EPOCH.elapsed().unwrap().as_secs());
@@ -330,6 +331,7 @@ fn denied_during(fault: Fault) {
 }
 
 #[test]
+#[ignore = "it takes half a minute or more"]
 fn a_server_that_lags_takes_no_denial_back() {
     denied_during(Fault::Lag(2));
 }

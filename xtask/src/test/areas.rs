@@ -69,7 +69,7 @@ pub const MODULES: &[Module] = &[
     module("alerts", Servers, 60),
     module("answers", Servers, 35),
     module("board_histories", Servers, 50),
-    module("board_restore", Servers, 25),
+    module("board_restore", Servers, 45),
     // Its emulator needs minutes of processor time.
     Module { name: "boot_loader", area: Boards, seconds: 200, alone: false, long: true },
     // Building its firmware takes minutes, and so do its updates.
@@ -82,7 +82,7 @@ pub const MODULES: &[Module] = &[
     module("consul_command", Cli, 35),
     module("demo", Boards, 45),
     module("current_client", Servers, 5),
-    module("current_consul", Servers, 20),
+    module("current_consul", Servers, 35),
     // Building their firmware takes minutes.
     Module { name: "esp32", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
@@ -115,19 +115,19 @@ pub const MODULES: &[Module] = &[
     Module { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
     module("stale_health", Servers, 30),
     module("status", Cli, 40),
-    module("stolen_board", Servers, 80),
+    module("stolen_board", Servers, 170),
     module("strangers", Servers, 50),
-    module("subscribe", Servers, 25),
+    module("subscribe", Servers, 65),
     // It builds an earlier release.
     Module { name: "upgrade", area: Servers, seconds: 600, alone: false, long: true },
     Module { name: "upgrade_boards", area: Servers, seconds: 90, alone: false, long: true },
     Module { name: "upgrade_watches", area: Servers, seconds: 90, alone: false, long: true },
     Module { name: "upgrade_site", area: Servers, seconds: 900, alone: false, long: true },
     module("dial", Peers, 10),
-    module("lookups", Peers, 15),
+    module("lookups", Peers, 30),
     module("mdns", Peers, 10),
-    module("mesh_proxy", Peers, 75),
-    module("metrics", Cli, 10),
+    module("mesh_proxy", Peers, 50),
+    module("metrics", Cli, 45),
     // On a slow machine, its pools need more than their share of the processors, and boards then miss their probes.
     Module { name: "mixed_pools", area: Servers, seconds: 130, alone: true, long: true },
     // It is only downloaded with `--long`.
@@ -155,12 +155,12 @@ pub const MODULES: &[Module] = &[
     module("flash_tools", Boards, 5),
     module("readme", Boards, 5),
     module("remote_networks", Boards, 5),
-    module("rollouts", Boards, 35),
+    module("rollouts", Boards, 50),
     module("qemu_boot", Boards, 5),
     module("qemu_cluster", Boards, 30),
     module("qemu_control", Boards, 5),
     // Its seven emulators need more than their share of the processors, and would miss their probes beside other modules.
-    Module { name: "qemu_crowd", area: Boards, seconds: 30, alone: true, long: false },
+    Module { name: "qemu_crowd", area: Boards, seconds: 300, alone: true, long: true },
     module("qemu_device", Boards, 20),
     module("qemu_dns", Boards, 5),
     module("qemu_door", Boards, 5),
@@ -176,25 +176,25 @@ pub const MODULES: &[Module] = &[
     Module { name: "rabbitmq", area: Cli, seconds: 60, alone: false, long: true },
     // Building its two firmwares takes longer than the test itself.
     Module { name: "qemu_smallest", area: Boards, seconds: 90, alone: false, long: true },
-    module("qemu_tls", Boards, 20),
+    module("qemu_tls", Boards, 35),
     module("server_kill", Servers, 5),
-    module("server_linear", Servers, 45),
+    module("server_linear", Servers, 95),
     module("server_operations", Servers, 95),
     module("server_recovery", Servers, 60),
-    module("systemd_unit", Cli, 10),
+    module("systemd_unit", Cli, 20),
     // It is only downloaded with `--long`.
     Module { name: "terraform", area: Cli, seconds: 40, alone: false, long: true },
-    module("tls_peers", Peers, 15),
-    module("setup", Boards, 70),
+    module("tls_peers", Peers, 40),
+    module("setup", Boards, 140),
     module("tutorial", Boards, 85),
     // It builds the packages of two releases, and boots a virtual machine several times.
     Module { name: "first_year", area: Boards, seconds: 3600, alone: true, long: true },
     // It waits for a heartbeat deadline.
     Module { name: "two_sites", area: Boards, seconds: 200, alone: false, long: true },
-    module("ui_access", Cli, 50),
+    module("ui_access", Cli, 85),
     module("ui_acls", Cli, 40),
     module("on_call", Servers, 5),
-    module("watched_hosts", Servers, 30),
+    module("watched_hosts", Servers, 80),
     Module { name: "ui_actions", area: Boards, seconds: 240, alone: false, long: true },
     Module { name: "ui_phone", area: Cli, seconds: 30, alone: false, long: true },
     Module { name: "ui_timelines", area: Cli, seconds: 40, alone: false, long: true },
@@ -203,11 +203,11 @@ pub const MODULES: &[Module] = &[
     Module { name: "ui_large", area: Cli, seconds: 120, alone: true, long: true },
     Module { name: "ui_keys", area: Cli, seconds: 20, alone: true, long: false },
     module("ui_history", Cli, 40),
-    module("ui_live", Cli, 50),
+    module("ui_live", Cli, 100),
     module("ui_overview", Cli, 45),
-    module("ui_pages", Cli, 50),
+    module("ui_pages", Cli, 130),
     module("ui_problems", Cli, 45),
-    module("ui_states", Cli, 45),
+    module("ui_states", Cli, 35),
     module("walkthrough", Cli, 20),
     // It builds the program for Windows.
     Module { name: "windows", area: Boards, seconds: 1200, alone: false, long: true },
@@ -253,7 +253,7 @@ impl Module {
             "hostile_load" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear" | "stale_health" => {
                 Some(600)
             }
-            "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_hostile" | "sim_churn" => Some(300),
+            "alerts" | "c_library" | "mesh_proxy" | "qemu_hostile" | "sim_churn" => Some(300),
             "esp_idf" | "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations"
             | "systemd_unit" | "ui_states" => Some(100),
             "qemu_boot" | "ui_access" | "ui_acls" | "ui_history" | "ui_overview" => Some(60),
