@@ -84,8 +84,15 @@ impl Model {
             format!("There is no firmware on this machine. Pass -firmware=PATH, or {}", firmware::how_to_install())
         })?;
         let path = firmware::find(Some(&given.display().to_string()), kind.board.as_deref())?;
-        let program = firmware::read(&path)
-            .map_err(|why| Error::invalid(path.display(), format!("{why}. -firmware names another file")))?;
+        let program = firmware::read(&path).map_err(|why| {
+            Error::invalid(
+                path.display(),
+                format!("{why}. -firmware writes another file, and -partition or -address only the settings"),
+            )
+        })?;
+        if matches!(tool, Tool::Qemu(_)) && !firmware::has_symbol(&program, "_settings_start") {
+            return Err(Error::invalid(path.display(), "no symbol _settings_start: this firmware reads no settings"));
+        }
         let path = std::path::absolute(&path).unwrap_or(path);
         if kind.firmware.is_some() {
             kind.firmware = Some(path.display().to_string());
