@@ -152,7 +152,9 @@ impl Registry {
         self.find_token_of(board, image)?;
         let bound = board.tokens.iter().flat_map(board_acls::sites).next();
         let mut record = board.record.clone();
-        let is_known = board.stored.state != State::Absent || !board.stamp.revision.changes.is_empty();
+        let own = [Some(image.secret.clone()), image.predecessor()];
+        let has_successor = board.valid_tokens().any(|token| !own.contains(&Some(token.secret_id.clone())));
+        let is_known = has_successor || board.stored.state != State::Absent || !board.stamp.revision.changes.is_empty();
         record.site = match (&image.site, record.site.take().or(bound)) {
             // The board may have moved since, or the image may be that of an earlier board with this name.
             (Recorded::Site(site), known) if is_known && known.as_ref() != Some(site) => {
