@@ -326,6 +326,8 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         run("lictor device set pump -unset=node_meta.room && ! lictor catalog nodes -node-meta=room:attic | grep pump"),
         run("fails 'still sends heartbeats' lictor device replace far"),
         run("lictor device replace far -force && ! lictor members | grep far"),
+        run("lictor device remove oven && lictor device restore -force oven"),
+        ShowsInstead("server-1", "! lictor members | grep oven && lictor device list", "oven"),
     ]);
 }
 
@@ -336,6 +338,7 @@ fn an_emulated_board_stays_the_same_when_its_firmware_moves() {
         run("lictor device setup -board=emulated -firmware=$OWN/first.elf -remote -node-meta=room:attic oven"),
         run("lictor device setup -stop oven && mv $OWN/first.elf $OWN/moved.elf"),
         run("cp $OWN/cluster/boards.d/oven/settings.img before.img"),
+        run("fails 'reads no settings' lictor device replace -force -firmware=/bin/true oven"),
         run("fails 'new place with -firmware' lictor device setup oven"),
         run("fails 'Error in /etc/passwd' lictor device setup -firmware=/etc/passwd oven"),
         // A wrong choice can be corrected, and the right one repeated.

@@ -361,7 +361,7 @@ fn a_record_follows_what_is_changed_by_hand() -> Result<()> {
 }
 
 #[test]
-fn a_token_with_other_rights_never_gets_its_policy_back() -> Result<()> {
+fn a_token_with_other_rights_does_not_get_its_policy_back() -> Result<()> {
     let fleet = Fleet::start()?;
     let key = format!("-update-key={}", fleet.0.run(&["keygen"])?.trim());
     fleet.0.manage(&["acl", "policy", "create", "-name=narrow", r#"-rules=node "pump" { policy = "write" }"#])?;
@@ -379,6 +379,9 @@ fn a_token_with_other_rights_never_gets_its_policy_back() -> Result<()> {
             assert_eq!([&token["Policies"], &token[field]], [&before["Policies"], &before[field]], "{name}");
         }
     }
+    says(fleet.device("replace", "gate -out=gate.img"), "was given other rights by hand");
+    fleet.0.manage(&["acl", "policy", "delete", "-name=narrow"])?;
+    says(fleet.device("set", "pump -site=acme"), "gets its policy back");
     Ok(())
 }
 
@@ -400,6 +403,8 @@ fn an_old_image_finds_a_token_with_other_rights_unless_its_board_was_replaced() 
     says(fleet.device("provision", "gate -remote -replace -site=bolt -out=new.img"), warning);
     fleet.forget_records()?;
     refuses(fleet.device("restore", "boards/gate.img"), "the board has another token");
+    refuses(fleet.device("restore", "-force boards/gate.img"), "choose with -site");
+    assert_eq!(fleet.roles(&fleet.token_in("new.img")?)?, ["lictor-board", "lictor-site-bolt"]);
     assert_eq!(fleet.roles(&gate)?, ["lictor-board", "lictor-site-acme"]);
     says(fleet.device("remove", "gate"), warning);
     refuses(fleet.device("remove", "gate"), warning);
@@ -418,7 +423,9 @@ fn a_cell_changes_only_its_own_setting() -> Result<()> {
     fs::write(fleet.0.path("boards.csv"), "name,meta.room,address\npump,cellar,10.0.0.7/24\n")?;
     fleet.device("provision", "-remote -each=boards.csv -out=boards common.json")?;
     fs::write(fleet.0.path("boards.csv"), "name,meta.room,address\npump,attic,10.0.0.8/24\n")?;
-    says(fleet.device("provision", "-remote -keep-token -each=boards.csv -out=boards"), "keeps its own seeds");
+    for kept in ["keeps its own seeds", "keeps network.gateway"] {
+        says(fleet.device("provision", "-remote -keep-token -each=boards.csv -out=boards"), kept);
+    }
     for value in ["attic", "10.0.0.8/24", "10.0.0.254", "carol"] {
         says(fleet.device("show", "boards/pump.img"), value);
     }
@@ -437,6 +444,19 @@ fn a_snapshot_is_corrected_if_the_token_comes_from_a_pipe() -> Result<()> {
     let mut restore = fleet.0.command(&["snapshot", "restore", "-token-file=/dev/stdin", "old.snap"])?;
     assert!(restore.stdin(reader).status()?.success());
     assert_eq!(fleet.roles(&pump)?, ["lictor-board", "lictor-site-acme"]);
+    Ok(())
+}
+
+#[test]
+fn a_restore_without_the_records_says_so_and_the_next_change_names_the_site() -> Result<()> {
+    let fleet = Fleet::start()?;
+    fleet.provision("pump", "")?;
+    fleet.snapshot("save")?;
+    fleet.device("set", "pump -site=acme")?;
+    let other = fleet.0.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "global-management"}]}"#)?;
+    fs::write(fleet.0.path("other-token"), text(&other, "SecretID"))?;
+    says(fleet.0.run(&["snapshot", "restore", "-token-file=other-token", "old.snap"]), "run `lictor device restore`");
+    says(fleet.device("set", "pump -service=door"), "has recorded pump at the site acme");
     Ok(())
 }
 

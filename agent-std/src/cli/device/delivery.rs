@@ -54,7 +54,8 @@ impl Request<'_> {
         let mut board = registry.board(&self.name)?;
         let before = board.record.clone();
         registry.plan_rights(&mut board, &self.edit)?;
-        registry.save(&mut board)?;
+        board.warn_of_repairs(context, self.intent, &self.edit);
+        registry.save(&mut board).map_err(Error::unfinished(&self.name))?;
         registry.report_site(context, &before, &board.record, &self.edit.site);
         if !self.edit.needs.is_empty() && board.ignores_rules() {
             return Err(Error::OtherPolicies(before.name));
@@ -167,6 +168,13 @@ impl Request<'_> {
         let record = &mut change.planned;
         record.hardware = if model.is_emulated() { None } else { Some(model.kind.clone()) };
         let name = record.name.clone();
+        if !cable.writes_firmware
+            && let Some(metadata) = Metadata::parse(|key| registry.nodes.meta(&name, key))
+            && let Err(why) = configure::check_format(&metadata, &change.image)
+        {
+            // The cable is the last resort, so the board's last report must not block it.
+            context.complain(&format!("Warning: {name}: {why}. If it does not join, repeat this with -firmware"));
+        }
         let advice = hardware.advice(record.settings.as_ref().map_or("", |settings| &settings.wifi));
         let mut waiter = Waiter::new(&self.access.client, &name, cable.timeout, interrupt)?;
         let is_same_board = matches!(self.intent, Intent::Set | Intent::Rotate);

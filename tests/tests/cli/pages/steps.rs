@@ -126,6 +126,7 @@ const BACKUPS: Part = Part {
         ("rm", Runs(ONE)),
         ("export", Runs(ONE)),
         ("lictor acl enable", Runs(ONE)),
+        ("lictor device restore", Runs(ONE)),
         ("lictor status", Shows("server-1", "oven")),
         ("", ShowsInstead("server-1", "lictor device list", "no answer")),
         ("", ShowsInstead("server-1", "lictor kv get app/port", "81")),

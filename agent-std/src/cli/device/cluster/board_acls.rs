@@ -147,11 +147,16 @@ pub fn rights_of(token: &AclToken) -> AclToken {
 }
 
 /// Whether a token has a policy, an identity, or another role than those of [`roles_for`].
-fn has_rights(token: &AclToken) -> bool {
+pub fn has_rights(token: &AclToken) -> bool {
+    has_rights_besides(token, None)
+}
+
+/// Like [`has_rights`], but the board's own `policy` does not count.
+pub fn has_rights_besides(token: &AclToken, policy: Option<&AclPolicy>) -> bool {
     fn has_any<T>(list: &Option<Vec<T>>) -> bool {
         list.as_ref().is_some_and(|list| !list.is_empty())
     }
-    has_any(&token.policies)
+    token.policies.iter().flatten().any(|link| policy.is_none_or(|own| own.id != link.id))
         || has_any(&token.service_identities)
         || has_any(&token.node_identities)
         || has_any(&token.templated_policies)

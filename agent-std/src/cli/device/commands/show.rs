@@ -112,6 +112,7 @@ fn state_of(board: &Board) -> &'static str {
         _ if record.is_rotating() => "it has not confirmed its new token: if no command runs, repeat `device rotate`",
         (State::Changing, _) => "it may not have these settings: if no command runs, repeat `device set`",
         _ if !board.has_its_rights() => "the cluster differs from this record: run `device restore`",
+        _ if board.ignores_rules() => "its token has only the rights that it was given by hand, and not these rules",
         _ => "its token is valid",
     }
 }

@@ -323,7 +323,7 @@ impl Configure<'_> {
 }
 
 /// Checks that the firmware in both slots of a board reads the image.
-fn check_format(metadata: &Metadata, image: &[u8]) -> Result<(), &'static str> {
+pub fn check_format(metadata: &Metadata, image: &[u8]) -> Result<(), &'static str> {
     match metadata.settings_format {
         accepted if format_of(image) <= Some(accepted.unwrap_or(BASE_FORMAT)) => Ok(()),
         Some(_) => Err("the firmware in one of its slots cannot read these settings. Sign firmware of Lictor 0.2 or \

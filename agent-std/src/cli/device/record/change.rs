@@ -98,7 +98,8 @@ impl Registry {
         }
         let may_run = intent.is_replacement()
             && (self.nodes.is_alive(&name) || remote::is_live(&self.access.client, &name).unwrap_or(true));
-        let had_other_policies = board.ignores_rules();
+        let had_other_rights =
+            board.valid_tokens().any(|token| board_acls::has_rights_besides(token, board.policy.as_ref()));
         if intent.is_replacement() {
             board.keep_only(secret);
             if !board.record.has_settings_of(planned) {
@@ -120,11 +121,11 @@ impl Registry {
         if before.valid_token().is_some_and(|old| board.record.is_revoked(old)) {
             context.say(&format!("Deleted the old token of {name}"));
         }
-        if had_other_policies && intent.is_replacement() {
+        if had_other_rights && intent.is_replacement() {
             context.complain(&format!(
-                "Warning: the old token of {name} was given other policies by hand. The new one has the board's own"
+                "Warning: the old token of {name} was given other rights by hand. The new one has only the board's policy"
             ));
-        } else if had_other_policies && planned.rules != before.rules {
+        } else if board.ignores_rules() && planned.rules != before.rules {
             context.complain(&format!("Warning: {}", Error::OtherPolicies(name.clone())));
         }
         if board.record.is_rotating() {

@@ -103,6 +103,22 @@ impl Edit {
         Ok(after)
     }
 
+    /// Returns the keys of the `changed` settings that its objects have left out, such as `network.dns`.
+    pub fn kept_keys(&self, changed: &Input) -> Vec<String> {
+        let alone = Edit { unset: Vec::new(), ..self.clone() };
+        let Ok(named) = alone.apply(&Input::default()) else { return Vec::new() };
+        let (named, changed) = (json!(named), json!(changed));
+        let mut kept = Vec::new();
+        for field in self.fields.keys() {
+            for (key, value) in changed[field].as_object().into_iter().flatten() {
+                if named[field][key] != *value {
+                    kept.push(format!("{field}.{key}"));
+                }
+            }
+        }
+        kept
+    }
+
     /// Returns the error for settings that cannot be used.
     pub fn invalid(&self, why: impl ToString) -> Error {
         Error::invalid(self.origin.as_deref().unwrap_or("the settings"), why)

@@ -16,6 +16,7 @@ use crate::cli::{
     context::Context,
     device::{
         cluster::{
+            board_acls,
             policy::{self, Needs},
             remote,
         },
@@ -78,6 +79,7 @@ impl Registry {
         edit: &Edit,
     ) -> Result<Change, Error> {
         self.check(&board, intent)?;
+        board.warn_of_repairs(context, intent, edit);
         let before = board.record.clone();
         let secret = self.choose_token(name, &mut board, intent, edit)?;
         if let Some(image) = &edit.image {
@@ -97,6 +99,9 @@ impl Registry {
             context.complain(&format!("Warning: the last change of {name} has not ended. Its settings are a part of this one, but a new site is not"));
         }
         let image = self.edit_settings(record, edit, &secret)?;
+        for key in record.settings.iter().flat_map(|settings| edit.kept_keys(settings)) {
+            context.say(&format!("{name} keeps {key}, unless `device set -unset={key}` removes it"));
+        }
         let has_other_network =
             before.settings.as_ref().zip(record.settings.as_ref()).is_some_and(|(old, new)| old.wifi != new.wifi);
         if has_other_network && edit.wifi_password.is_none() && edit.image.is_none() && !record.wifi_password.is_empty()
@@ -188,7 +193,10 @@ impl Registry {
             settings.node_meta.remove(META);
         }
         let image = whole.image(Secrets { keys: &keys, token: secret, wifi: &record.wifi_password });
-        let image = image.map_err(|why| edit.invalid(why))?;
+        let image = image.map_err(|why| match edit.kept_keys(&settings).join(", ") {
+            kept if kept.is_empty() => edit.invalid(why),
+            kept => edit.invalid(format!("{why}. These stay, unless `device set -unset` removes them: {kept}")),
+        })?;
         record.allow(edit.needs.clone(), Needs::of_settings(&before), Needs::of_settings(&settings));
         record.settings = Some(settings);
         record.has_outdated_settings = false;
@@ -225,6 +233,27 @@ impl Registry {
             }
         }
         Ok(())
+    }
+}
+
+impl Board {
+    /// Names what a change does besides the `edit`, because it makes the cluster match the record.
+    pub fn warn_of_repairs(&self, context: &mut Context<'_>, intent: Intent, edit: &Edit) {
+        let is_elsewhere = self.valid_tokens().any(|token| board_acls::sites(token).ne(self.record.site.as_deref()));
+        if is_elsewhere && edit.site == Wanted::Unchanged {
+            context.complain(&format!(
+                "Warning: an earlier command has recorded {} {}, which takes effect with this change",
+                self.record.name,
+                self.record.place()
+            ));
+        }
+        // The user may have deleted the policy to cut the board off.
+        if !intent.is_replacement() && !self.valid_tokens().all(board_acls::has_rights) {
+            context.complain(&format!(
+                "Warning: the token of {} has no rights, so it gets its policy back. `device remove` locks a board out",
+                self.record.name
+            ));
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use agent_base::board_token::policy_name;
 use agent_health::remote::REVOKED_KEYS;
 
 use super::{
@@ -13,12 +14,14 @@ use super::{
     take_over::{Additions, Image},
 };
 use crate::cli::{
+    cluster::folder,
     context::Context,
     device::{
         cluster::policy::{self, Needs},
         error::Error,
         image::site::{Recorded, Wanted},
     },
+    own_server::home::cluster_directory,
 };
 
 /// What may be done for a board.
@@ -260,7 +263,8 @@ impl Restore {
             context.say(&format!("{} {name}, {}", self.verb("Restored", "Would restore"), board.record.place()));
             if board.ignores_rules() {
                 context.complain(&format!(
-                    "Warning: the token of {name} has only the rights that it was given by hand, and not its policy"
+                    "Warning: the token of {name} has only the rights that it was given by hand. If it needs its policy \
+                     too, run `acl token update` with -append-policy-name={}", policy_name(&name)
                 ));
             }
         }
@@ -321,6 +325,16 @@ pub fn before_snapshot(context: &mut Context<'_>, access: &Access) {
 /// Does what needs no consent after a snapshot was restored, and names the rest.
 pub fn after_snapshot(context: &mut Context<'_>, access: &Access) {
     let command = context.product.command();
+    let nearby = cluster_directory(context, folder::DEFAULT);
+    if access.directory.is_none()
+        && Store::open(&nearby).and_then(|store| store.names()).is_ok_and(|all| !all.is_empty())
+    {
+        context.complain(&format!(
+            "Warning: if this is the cluster of the directory {}, run `{command} device restore`. Until then, removed \
+             boards may be admitted again",
+            nearby.display()
+        ));
+    }
     let mut report = Report::default();
     let done = Restore::of_all(access, Consent::Correct).and_then(|all| all.run(context, access, &mut report));
     report.failures.extend(done.err());
