@@ -218,6 +218,7 @@ fn upgrade(home: &mut Household) -> Result<()> {
     let trial = "lictor setup && lictor kv put colour red && lictor device setup -board=emulated lamp && \
                  lictor device setup -stop lamp && lictor setup -stop";
     home.pi.run(&format!("{AS_COLLEAGUE} sh -c '{trial}'"))?;
+    home.former_commands = &[("device stop", "device setup -stop"), ("device start", "device setup")];
     first_day(home)?;
     let inventory = home.inventory()?;
 
@@ -227,6 +228,10 @@ fn upgrade(home: &mut Household) -> Result<()> {
     home.pi.run("sudo systemctl start lictor-backup && sudo lictor setup")?;
     home.has_inventory(&inventory)?;
     home.pi.prints("sudo sh -c 'tar -tf /var/lib/lictor-backup/*.files.tar.gz'", "config/ui.hcl")?;
+
+    // The image of 0.3.0 becomes a record.
+    home.pi.run("lictor device set pump -node-meta=room:shed")?;
+    home.pi.prints("lictor device show pump", "…cabin…")?;
 
     home.pi.run("lictor device setup -stop oven pump && sudo lictor setup -stop")?;
     let again = "lictor setup && lictor kv get colour && lictor device setup lamp && ls .local/share/lictor/backups && \

@@ -47,6 +47,8 @@ Permission denied…";
 pub struct Household {
     pub pi: Machine,
     pub router: Router,
+    /// Commands of the manual that the installed release lacks, each with its former spelling.
+    pub former_commands: &'static [(&'static str, &'static str)],
     /// The number of outages so far.
     outages: usize,
 }
@@ -56,7 +58,7 @@ impl Household {
     pub fn new(packages: &[(&str, &Path)]) -> Result<Self> {
         let mut router = Router::new()?;
         router.lease("10.0.0.1")?;
-        Ok(Household { pi: new_machine(&router, packages)?, router, outages: 0 })
+        Ok(Household { pi: new_machine(&router, packages)?, router, former_commands: &[], outages: 0 })
     }
 
     /// Replaces the machine by one with a new disk.
@@ -93,7 +95,9 @@ impl Household {
             if ["lictor status", "lictor history"].iter().any(|query| block.text.starts_with(query)) {
                 self.pi.shows(&block.text, &shown)?;
             } else {
-                self.pi.prints(&block.text, &shown)?;
+                let commands =
+                    self.former_commands.iter().fold(block.text, |text, (now, former)| text.replace(now, former));
+                self.pi.prints(&commands, &shown)?;
             }
         }
         Ok(())
