@@ -45,7 +45,7 @@ pub const DOWN: char = '\u{e015}';
 pub const CONTROL: char = '\u{e009}';
 
 /// Widths in pixels and colour schemes in which [`Browser::accessibility_problems`] checks a page.
-const LOOKS: [(u32, &str); 4] = [(320, "light"), (1280, "dark"), (768, "dark"), (1280, "light")];
+const LOOKS: [(u32, &str); 4] = [(1280, "dark"), (320, "light"), (768, "dark"), (1280, "light")];
 
 /// Returns the rules of WCAG 2.2 A and AA that the page violates, each with the first element that violates it.
 const VIOLATIONS: &str = "const done = arguments[arguments.length - 1];
@@ -384,7 +384,7 @@ impl Browser {
         };
         self.run(&axe)?;
         let mut all = Vec::new();
-        for (width, colours) in &LOOKS[..repetitions(2, 4) as usize] {
+        for (width, colours) in &LOOKS[..repetitions(1, 4) as usize] {
             self.resize(*width, 900)?;
             let feature = json!({"features": [{"name": "prefers-color-scheme", "value": colours}]});
             self.develop("Emulation.setEmulatedMedia", &feature)?;

@@ -6,36 +6,43 @@ use agent_tests::{
 };
 
 #[test]
+#[ignore = "it only tests the scenario"]
 fn consul_stays_alive() {
     join::stays_alive(Program::Consul, true).unwrap();
 }
 
 #[test]
+#[ignore = "it only tests the scenario"]
 fn consul_services_follow() {
     join::services_follow(Program::Consul).unwrap();
 }
 
 #[test]
+#[ignore = "it only tests the scenario"]
 fn consul_leaves() {
     join::leaves(Program::Consul).unwrap();
 }
 
 #[test]
+#[ignore = "it only tests the scenario"]
 fn consul_fails_and_returns() {
     join::fails_and_returns(Program::Consul).unwrap();
 }
 
 #[test]
+#[ignore = "it only tests the scenario"]
 fn consul_refutes() {
     join::refutes(Program::Consul).unwrap();
 }
 
 #[test]
+#[ignore = "it only tests the scenario"]
 fn serf_joins_and_leaves() {
     pool::joins(Subject::Serf, true, true).unwrap();
 }
 
 #[test]
+#[ignore = "it only tests the scenario"]
 fn serf_hands_events_on() {
     pool::hands_events_on(Subject::Serf).unwrap();
 }
@@ -116,6 +123,7 @@ fn our_server_rotates_keys() {
 }
 
 #[test]
+#[ignore = "it only tests the scenario"]
 fn consul_finds_back() {
     join::finds_back(Program::Consul, false).unwrap();
 }

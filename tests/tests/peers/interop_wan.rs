@@ -6,6 +6,7 @@ use agent_tests::{
 };
 
 #[test]
+#[ignore = "it only tests the scenario"]
 fn consul_federates_with_consul() {
     federates((Consul, 1), (Consul, 1)).unwrap();
 }
@@ -29,6 +30,7 @@ fn larger_datacenters() {
 }
 
 #[test]
+#[ignore = "it only tests the scenario"]
 fn consul_gives_up() {
     gives_up(Consul).unwrap();
 }

@@ -96,7 +96,7 @@ pub const MODULES: &[Module] = &[
     module("history", Servers, 15),
     // Its peer has 800 MB, and is only downloaded with `--long`.
     Module { name: "home_assistant", area: Peers, seconds: 400, alone: false, long: true },
-    module("interop_join", Peers, 150),
+    module("interop_join", Peers, 90),
     module("interop_rpc", Peers, 75),
     module("interop_snapshot", Peers, 60),
     module("interop_wan", Peers, 60),
@@ -178,7 +178,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "qemu_smallest", area: Boards, seconds: 90, alone: false, long: true },
     module("qemu_tls", Boards, 35),
     module("server_kill", Servers, 5),
-    module("server_linear", Servers, 95),
+    module("server_linear", Servers, 55),
     module("server_operations", Servers, 95),
     module("server_recovery", Servers, 60),
     module("systemd_unit", Cli, 20),
@@ -191,7 +191,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "first_year", area: Boards, seconds: 3600, alone: true, long: true },
     // It waits for a heartbeat deadline.
     Module { name: "two_sites", area: Boards, seconds: 200, alone: false, long: true },
-    module("ui_access", Cli, 85),
+    module("ui_access", Cli, 55),
     module("ui_acls", Cli, 40),
     module("on_call", Servers, 5),
     module("watched_hosts", Servers, 80),
