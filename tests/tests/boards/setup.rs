@@ -326,6 +326,12 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         run("lictor device set pump -unset=node_meta.room && ! lictor catalog nodes -node-meta=room:attic | grep pump"),
         run("fails 'still sends heartbeats' lictor device replace far"),
         run("lictor device replace far -force && ! lictor members | grep far"),
+        run("lictor snapshot save $OWN/s.snap && lictor device setup -board=emulated late"),
+        run("lictor snapshot restore $OWN/s.snap"),
+        ShowsInstead("server-1", "lictor catalog nodes", "late"),
+        run("lictor device restore late"),
+        ShowsInstead("server-1", "lictor catalog nodes -service=thermo", "late"),
+        run("! lictor history late | grep replaced"),
         run("lictor device remove oven && lictor device restore -force oven"),
         ShowsInstead("server-1", "! lictor members | grep oven && lictor device list", "oven"),
     ]);

@@ -11,6 +11,7 @@ use agent_base::{
     model::{Map, RegisterRequest, SERF_HEALTH},
     name_case,
 };
+use agent_core::pool::MemberStatus;
 use agent_health::{Awaited, NodeKind};
 use agent_rpc::RpcError;
 use agent_store::state::{NodeEntry, State};
@@ -159,7 +160,9 @@ impl Leader {
         let state = self.server.store().state();
         let check =
             state.node(&member.name).filter(|it| it.node.id.is_empty()).and_then(|it| it.checks.get(SERF_HEALTH));
-        let is_awaited = check.is_some_and(|check| Awaited::of(&**check) == Some(Awaited::Spare));
+        let awaited = check.and_then(|check| Awaited::of(&**check));
+        // A board that was just removed is leaving for some seconds, and would take the node with it.
+        let is_awaited = awaited.is_some_and(|kind| kind == Awaited::Spare || member.status == MemberStatus::Leaving);
         if is_awaited {
             self.conflicts().insert(member.name.clone());
         }

@@ -96,6 +96,11 @@ impl Nodes {
         self.member(name).is_some_and(Member::answers)
     }
 
+    /// Whether a member with this name has failed or left, or is leaving.
+    pub fn is_departing(&self, name: &str) -> bool {
+        self.member(name).is_some_and(|member| !member.is_alive())
+    }
+
     /// Registers a node that waits for a board with this metadata. It keeps its services, its history and an open alert.
     /// A former board is removed from the member list, and its node ID from the node, or they would keep the new one out.
     ///
@@ -118,7 +123,13 @@ impl Nodes {
         });
         client.put_object("/v1/catalog/register", &node)?;
         take(client, &Step::forget_id(name))?;
-        self.member(name).map_or(Ok(()), |member| prune(client, member))
+        let Some(member) = self.member(name) else { return Ok(()) };
+        prune(client, member)?;
+        // `force-leave` also removes a node that has never joined.
+        if awaited == Awaited::First {
+            client.put_object("/v1/catalog/register", &node)?;
+        }
+        Ok(())
     }
 
     /// Gives the node of a board another site, or none. The leader only does that when the board registers or sends a heartbeat,

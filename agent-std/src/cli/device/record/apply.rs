@@ -130,7 +130,8 @@ impl Registry {
         let name = &record.name;
         let has_new_hardware = record.revision.hardware != board.stamp.revision.hardware;
         // A board that is admitted again right after its removal is still a member, but is about to be pruned.
-        let is_unlisted = nodes.is_new(name) || nodes.is_stray(name) && board.tokens.is_empty();
+        let is_unlisted =
+            nodes.is_new(name) || board.tokens.is_empty() && nodes.is_stray(name) && nodes.is_departing(name);
         if nodes.can_expect() && (has_new_hardware || is_unlisted && record.settings.is_some()) {
             let mut meta = record.settings.as_ref().map(|settings| settings.node_meta.clone()).unwrap_or_default();
             // The leader only removes a label when the board joins. Until then, it would pass for a site.

@@ -242,7 +242,7 @@ impl Board {
         let is_elsewhere = self.valid_tokens().any(|token| board_acls::sites(token).ne(self.record.site.as_deref()));
         if is_elsewhere && edit.site == Wanted::Unchanged {
             context.complain(&format!(
-                "Warning: an earlier command has recorded {} {}, which takes effect with this change",
+                "Warning: an earlier command has recorded {} {}, which takes effect if this change succeeds",
                 self.record.name,
                 self.record.place()
             ));
@@ -250,7 +250,8 @@ impl Board {
         // The user may have deleted the policy to cut the board off.
         if !intent.is_replacement() && !self.valid_tokens().all(board_acls::has_rights) {
             context.complain(&format!(
-                "Warning: the token of {} has no rights, so it gets its policy back. `device remove` locks a board out",
+                "Warning: the token of {} has no rights, and gets its policy back with any change. \
+                 `device remove` locks a board out",
                 self.record.name
             ));
         }

@@ -251,6 +251,13 @@ impl Restore {
             registry.owner(&name, true)?;
             registry.check_site(board)?;
         }
+        // If the snapshot lacks the board, the member that runs under its name is no predecessor that must make room.
+        if board.stamp.revision.changes.is_empty()
+            && registry.nodes.is_stray(&name)
+            && !registry.nodes.is_departing(&name)
+        {
+            board.stamp.revision.hardware.clone_from(&board.record.revision.hardware);
+        }
         let was_right = board.has_its_rights();
         if !self.is_dry {
             board.standing = Standing::Clear;

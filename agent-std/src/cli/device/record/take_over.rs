@@ -160,7 +160,8 @@ impl Registry {
             (Recorded::Site(site), known) if is_known && known.as_ref() != Some(site) => {
                 if additions.site == Wanted::Unchanged {
                     let why = format!(
-                        "it names the site {site}, but {} is {}: choose with -site or -no-site of `device restore`",
+                        "it names the site {site}, but {} is {}: choose with -site or -no-site of `device restore`. \
+                         That applies to all its tokens",
                         record.name,
                         board.record.place()
                     );
