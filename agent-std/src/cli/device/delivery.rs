@@ -178,11 +178,13 @@ impl Request<'_> {
         let advice = hardware.advice(record.settings.as_ref().map_or("", |settings| &settings.wifi));
         let mut waiter = Waiter::new(&self.access.client, &name, cable.timeout, interrupt)?;
         let is_same_board = matches!(self.intent, Intent::Set | Intent::Rotate);
-        if !is_same_board {
-            waiter.accept_present_start();
-        }
         // A command that was killed may have left the emulator running. It stays the same board.
         let is_repeated = self.intent == Intent::Add && change.before.is_admitted() && emulator.is(model);
+        if is_repeated {
+            change.keep_hardware();
+        } else if !is_same_board {
+            waiter.accept_present_start();
+        }
         let path = folder::board(self.directory(), &name).join(BOARD_IMAGE);
         let previous = fs::read(&path).ok();
         let mut start = |context: &mut Context<'_>| -> Result<String, Error> {

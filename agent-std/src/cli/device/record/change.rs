@@ -50,6 +50,13 @@ pub struct Change {
     pub image: Vec<u8>,
 }
 
+impl Change {
+    /// For a repeated addition of the same hardware, whose node and member need not make room for it.
+    pub fn keep_hardware(&mut self) {
+        self.planned.revision.hardware.clone_from(&self.before.revision.hardware);
+    }
+}
+
 impl Registry {
     /// Writes what the board needs as soon as it has the image. New hardware needs nothing before the commit.
     pub fn begin(&mut self, change: &mut Change) -> Result<(), Error> {
