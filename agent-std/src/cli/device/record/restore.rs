@@ -251,8 +251,9 @@ impl Restore {
             registry.owner(&name, true)?;
             registry.check_site(board)?;
         }
-        // If the snapshot lacks the board, the member that runs under its name is no predecessor that must make room.
+        // If the snapshot lacks a board that was never replaced, the member that runs under its name is that board.
         if board.stamp.revision.changes.is_empty()
+            && board.record.revoked.is_empty()
             && registry.nodes.is_stray(&name)
             && !registry.nodes.is_departing(&name)
         {
