@@ -115,7 +115,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
     module("stale_health", Servers, 30),
     module("status", Cli, 40),
-    module("stolen_board", Servers, 170),
+    module("stolen_board", Servers, 80),
     module("strangers", Servers, 50),
     module("subscribe", Servers, 65),
     // It builds an earlier release.
@@ -185,7 +185,7 @@ pub const MODULES: &[Module] = &[
     // It is only downloaded with `--long`.
     Module { name: "terraform", area: Cli, seconds: 40, alone: false, long: true },
     module("tls_peers", Peers, 40),
-    module("setup", Boards, 140),
+    module("setup", Boards, 70),
     module("tutorial", Boards, 85),
     // It builds the packages of two releases, and boots a virtual machine several times.
     Module { name: "first_year", area: Boards, seconds: 3600, alone: true, long: true },
@@ -203,9 +203,9 @@ pub const MODULES: &[Module] = &[
     Module { name: "ui_large", area: Cli, seconds: 120, alone: true, long: true },
     Module { name: "ui_keys", area: Cli, seconds: 20, alone: true, long: false },
     module("ui_history", Cli, 40),
-    module("ui_live", Cli, 100),
+    module("ui_live", Cli, 50),
     module("ui_overview", Cli, 45),
-    module("ui_pages", Cli, 130),
+    module("ui_pages", Cli, 50),
     module("ui_problems", Cli, 45),
     module("ui_states", Cli, 35),
     module("walkthrough", Cli, 20),

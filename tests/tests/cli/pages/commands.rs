@@ -31,9 +31,10 @@ pub const ROUTER: &str = "dnsmasq --keep-in-foreground --conf-file=/dev/null --n
 pub const FOUND: &str = "dig +short @127.0.0.1 -p 8600 web.service.consul";
 pub const GONE: &str = "[ -z \"$(dig +short @127.0.0.1 -p 8600 web.service.consul)\" ] && echo gone";
 
-/// Asks for the service until the file `restarted` exists, and then 50 times more.
-pub const LOOKS: &str = "sh -c 'n=0; while [ $n -lt 50 ]; do dig +short @127.0.0.1 -p 8600 web.service.consul | grep . || \
-                     echo missed; [ -e restarted ] && n=$((n + 1)); sleep 0.02; done > looks; echo over >> looks'";
+/// Asks for the service until the file `restarted` exists, and then for five more seconds.
+pub const LOOKS: &str = "sh -c '(until [ -e restarted ]; do sleep 0.2; done; sleep 5; touch enough) & \
+                         until [ -e enough ]; do dig +short @127.0.0.1 -p 8600 web.service.consul | grep . || echo missed; \
+                         sleep 0.02; done > looks; echo over >> looks'";
 
 /// What the package does when it is installed.
 pub const INSTALL: &str =
