@@ -31,10 +31,13 @@ pub const ROUTER: &str = "dnsmasq --keep-in-foreground --conf-file=/dev/null --n
 pub const FOUND: &str = "dig +short @127.0.0.1 -p 8600 web.service.consul";
 pub const GONE: &str = "[ -z \"$(dig +short @127.0.0.1 -p 8600 web.service.consul)\" ] && echo gone";
 
-/// Asks for the service until the file `restarted` exists, and then for five more seconds.
+/// Asks for the service until the file `restarted` exists, for five more seconds, and then 50 times more.
+/// One `dig` makes those 50 queries, because a busy machine starts programs slowly.
 pub const LOOKS: &str = "sh -c '(until [ -e restarted ]; do sleep 0.2; done; sleep 5; touch enough) & \
                          until [ -e enough ]; do dig +short @127.0.0.1 -p 8600 web.service.consul | grep . || echo missed; \
-                         sleep 0.02; done > looks; echo over >> looks'";
+                         sleep 0.02; done > looks; \
+                         yes web.service.consul | head -n 50 | xargs dig +short @127.0.0.1 -p 8600 | tee -a looks | \
+                         wc -l | grep -qx 50 || echo missed >> looks; echo over >> looks'";
 
 /// What the package does when it is installed.
 pub const INSTALL: &str =
