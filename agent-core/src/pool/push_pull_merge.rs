@@ -174,7 +174,7 @@ impl Pool<'_> {
             (false, false) => Source::Gossip,
         };
         self.commit_clocks(accepted, exchange.role == Role::Join);
-        self.commit_own(now);
+        self.commit_own(now, exchange.role == Role::Join);
         // If we have dialled ourselves, the others in the state are from our own table. They may all have failed.
         let end = if live { JoinEnd::Merged } else { JoinEnd::OnlyUs };
         self.spoken_to = (exchange.role == Role::Join).then_some(exchange.peer);
@@ -244,14 +244,17 @@ impl Pool<'_> {
         }
     }
 
-    fn commit_own(&mut self, now: Instant) {
+    fn commit_own(&mut self, now: Instant, joins: bool) {
         let (node, own) = (self.config.name, self.reading.wanted.own);
         if own.is_wrong && own.state != NodeState::Alive {
             self.commit_gone(now, own.state, node, own.incarnation);
         } else if own.is_wrong && !is_later(self.members.get(MemberId::SELF).incarnation, own.incarnation) {
             self.refute(now, own.incarnation);
         }
-        self.commit_status(now, node, own.ltime, own.left);
+        // A table does not say who is leaving, so an intent that we have missed may be a forced leave. Unless we refute it,
+        // our failure would count as a leave. A join ends with a later intent anyway.
+        let may_be_leaving = !joins && own.ltime > self.members.get(MemberId::SELF).status_ltime;
+        self.commit_status(now, node, own.ltime, own.left || may_be_leaving);
     }
 
     /// Handles the status of `node` in the table of the other side: since `ltime` it has left, or it has not.

@@ -204,6 +204,21 @@ fn prune_removes_a_member_whose_failure_is_not_detected_yet() {
     assert!((0..4).all(|at| world.statuses(at)["node-3"] == MemberStatus::Alive), "{:?}", world.statuses(0));
 }
 
+#[test]
+fn a_member_that_has_missed_a_forced_leave_refutes_it_after_a_push_pull() {
+    let mut world = joined(2, |_, _| {});
+    world.up[1] = false;
+    world.pools[0].force_leave(world.now, "node-1", true).unwrap();
+    world.run(Duration::from_secs(2));
+    world.up[1] = true;
+    assert_eq!(world.statuses(0)["node-1"], MemberStatus::Leaving);
+    world.run(Duration::from_secs(65));
+    assert_eq!(world.statuses(0)["node-1"], MemberStatus::Alive);
+    world.up[1] = false;
+    world.run(Duration::from_secs(30));
+    assert_eq!(world.statuses(0)["node-1"], MemberStatus::Failed);
+}
+
 /// An old table lists a returned member as left, with a later time than the member could know.
 #[test]
 fn an_old_table_does_not_make_a_returned_member_leave() {
