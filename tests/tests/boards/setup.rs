@@ -87,6 +87,9 @@ class Receiver(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(b"{\"event\": \"message\", \"topic\": \"home\"}")
 http.server.HTTPServer(("127.0.0.1", 9001), Receiver).serve_forever()'"#;
+/// Removes the node `pump` from the catalog, which is then as right after the restore of a snapshot without it.
+const DEREGISTER_PUMP: &str = r#"curl -fsS -X PUT -H "X-Consul-Token: $(cat $OWN/cluster/management-token)" \
+    -d '{"Node": "pump"}' http://127.0.0.1:8500/v1/catalog/deregister"#;
 /// The directory of the user's files.
 const OWN: &str = "export OWN=/opt/home/.local/share/lictor";
 /// Succeeds if neither the cluster nor the user's directory knows the board `lost`.
@@ -334,6 +337,22 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         run("! lictor history late | grep replaced"),
         run("lictor device remove oven && lictor device restore -force oven"),
         ShowsInstead("server-1", "! lictor members | grep oven && lictor device list", "oven"),
+    ]);
+}
+
+#[test]
+fn a_restore_takes_neither_a_replaced_nor_a_dead_member_for_a_board_in_service() {
+    on_a_machine(&[
+        run("lictor setup && lictor snapshot save $OWN/s.snap"),
+        run("lictor device setup -board=emulated oven pump"),
+        run("lictor device provision -replace -out=$OWN/spare.img oven && lictor snapshot restore $OWN/s.snap"),
+        ShowsInstead("server-1", "lictor catalog nodes | grep -q pump && lictor catalog nodes", "oven"),
+        ShowsInstead("server-1", "lictor members -status=alive", "oven"),
+        run("lictor device restore oven"),
+        ShowsInstead("server-1", "lictor status || true", "the spare has not joined"),
+        // Gossip takes some seconds to notice that the board is off.
+        run(format!("lictor device stop pump && {DEREGISTER_PUMP} && lictor device restore pump").leak()),
+        ShowsInstead("server-1", "! lictor members -status=alive | grep pump && lictor catalog nodes", "pump"),
     ]);
 }
 

@@ -151,6 +151,11 @@ impl Nodes {
         client.put_object("/v1/txn", &json!([{"Node": {"Verb": "cas", "Node": node}}])).map(drop)
     }
 
+    /// Whether the catalog has a node with this name.
+    pub fn has_node(&self, name: &str) -> bool {
+        self.node(name).is_some()
+    }
+
     /// Whether no board with this name is known to have joined.
     pub fn is_new(&self, name: &str) -> bool {
         self.member(name).is_none() && self.node(name).is_none_or(|node| text(node, "Address").is_empty())
@@ -158,7 +163,7 @@ impl Nodes {
 
     /// Whether a board with this name has registered its node with a token.
     pub fn has_registered(&self, name: &str) -> bool {
-        self.node(name).is_some() && !self.is_new(name) && self.meta(name, UNREGISTERED).is_none()
+        self.has_node(name) && !self.is_new(name) && self.meta(name, UNREGISTERED).is_none()
     }
 
     /// Whether a board only gossips under this name, and has no node that it has registered. A removed board is such a member

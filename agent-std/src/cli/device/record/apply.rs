@@ -130,8 +130,9 @@ impl Registry {
         let name = &record.name;
         let has_new_hardware = record.revision.hardware != board.stamp.revision.hardware;
         // A board that is admitted again right after its removal is still a member, but is about to be pruned.
-        let is_unlisted =
-            nodes.is_new(name) || board.tokens.is_empty() && nodes.is_stray(name) && nodes.is_departing(name);
+        let is_pruned = board.tokens.is_empty() && nodes.is_stray(name) && nodes.is_departing(name);
+        // A member without a node may be dead already, and the leader would never register it.
+        let is_unlisted = !nodes.has_node(name) || nodes.is_new(name) || is_pruned;
         if nodes.can_expect() && (has_new_hardware || is_unlisted && record.settings.is_some()) {
             let mut meta = record.settings.as_ref().map(|settings| settings.node_meta.clone()).unwrap_or_default();
             // The leader only removes a label when the board joins. Until then, it would pass for a site.
