@@ -433,6 +433,18 @@ fn a_cell_changes_only_its_own_setting() -> Result<()> {
 }
 
 #[test]
+fn only_the_former_commands_drop_metadata_that_has_no_room() -> Result<()> {
+    let fleet = Fleet::start()?;
+    fleet.provision("pump", "-node-meta=room:cellar -node-meta=owner:carol -node-meta=floor:0")?;
+    let others = "-node-meta=room:attic -node-meta=rack:7 -node-meta=row:2 -out=boards/pump.img pump";
+    refuses(fleet.device("set", others), "room for 4 keys");
+    says(fleet.device("provision", &format!("-remote -keep-token {others}")), "loses node_meta.owner");
+    let shown = fleet.device("show", "boards/pump.img")?;
+    assert!(shown.contains("attic") && shown.contains("rack") && !shown.contains("carol"), "{shown}");
+    Ok(())
+}
+
+#[test]
 fn a_snapshot_is_corrected_if_the_token_comes_from_a_pipe() -> Result<()> {
     let fleet = Fleet::start()?;
     let pump = fleet.provision("pump", "")?;

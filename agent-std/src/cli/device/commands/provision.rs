@@ -122,8 +122,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     };
     // The answers are useless without a port, so that comes first.
     let target = target(context, matches, &source)?;
-    let edit =
-        Edit { advertise: flags::value(matches, "advertise").map(str::to_owned), ..options::edit(context, matches)? };
+    let edit = Edit {
+        advertise: flags::value(matches, "advertise").map(str::to_owned),
+        may_drop_meta: true,
+        ..options::edit(context, matches)?
+    };
     let secrets = SecretFiles {
         gossip_keys: flags::value(matches, "encrypt-file"),
         device_key: flags::value(matches, "key-file"),

@@ -13,7 +13,7 @@ use crate::cli::{
         },
         delivery::{Cable, Request},
         error::{self, Error},
-        record::{access::Access, change::Intent, registry::Registry},
+        record::{access::Access, change::Intent, edit::Edit, registry::Registry},
     },
     flags,
     interrupt::Interrupt,
@@ -71,7 +71,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut cable = options::cable(matches)?;
     let access = Access::required(context, matches)?;
     let mut registry = Registry::read(&access)?;
-    let mut edit = options::edit(context, matches)?;
+    let mut edit = Edit { may_drop_meta: true, ..options::edit(context, matches)? };
     options::read_settings_file(context, matches, &mut edit)?;
     if names.is_empty() {
         if !cable.kind.is_named() {

@@ -7,6 +7,7 @@ use crate::cli::device::{
     cluster::policy::Needs,
     error::Error,
     image::{
+        node_meta,
         settings::Input,
         site::{self, Wanted},
     },
@@ -30,6 +31,8 @@ pub struct Edit {
     pub wifi_password: Option<String>,
     pub update_keys: Vec<String>,
     pub node_meta: Vec<(String, String)>,
+    /// Whether metadata that is not named makes room for the named keys. Scripts for 0.3.0 rely on that.
+    pub may_drop_meta: bool,
     pub site: Wanted,
     /// What the firmware needs besides the rules that it has.
     pub needs: Needs,
@@ -99,8 +102,16 @@ impl Edit {
             after.update_keys.clone_from(&self.update_keys);
         }
         after.node_meta.extend(self.node_meta.iter().cloned());
+        if self.may_drop_meta && node_meta::encode(&after.node_meta).is_err() {
+            after.node_meta.retain(|key, _| self.names_meta(key));
+        }
         site::check_label(&after.node_meta).map_err(|why| self.invalid(why))?;
         Ok(after)
+    }
+
+    fn names_meta(&self, key: &str) -> bool {
+        let is_field = self.fields.get("node_meta").is_some_and(|meta| meta.get(key).is_some());
+        is_field || self.node_meta.iter().any(|(named, _)| named == key)
     }
 
     /// Returns the keys of the `changed` settings that its objects have left out, such as `network.dns`.

@@ -98,7 +98,14 @@ impl Registry {
         } else if before.state == State::Changing {
             context.complain(&format!("Warning: the last change of {name} has not ended. Its settings are a part of this one, but a new site is not"));
         }
+        let former_meta = record.settings.as_ref().map(|settings| settings.node_meta.clone()).unwrap_or_default();
         let image = self.edit_settings(record, edit, &secret)?;
+        if let Some(settings) = record.settings.as_ref().filter(|_| edit.may_drop_meta) {
+            for key in former_meta.keys().filter(|key| *key != META && !settings.node_meta.contains_key(*key)) {
+                context
+                    .complain(&format!("Warning: {name} loses node_meta.{key}, and has only the keys that you name"));
+            }
+        }
         for key in record.settings.iter().flat_map(|settings| edit.kept_keys(settings)) {
             context.say(&format!("{name} keeps {key}, unless `device set -unset={key}` removes it"));
         }
