@@ -435,10 +435,10 @@ fn a_cell_changes_only_its_own_setting() -> Result<()> {
 #[test]
 fn only_the_former_commands_drop_metadata_that_has_no_room() -> Result<()> {
     let fleet = Fleet::start()?;
-    fleet.provision("pump", "-node-meta=room:cellar -node-meta=owner:carol -node-meta=floor:0")?;
+    fleet.provision("pump", "-node-meta=room:cellar -node-meta=owner:carol -node-meta=site:lab")?;
     let others = "-node-meta=room:attic -node-meta=rack:7 -node-meta=row:2 -out=boards/pump.img pump";
     refuses(fleet.device("set", others), "room for 4 keys");
-    says(fleet.device("provision", &format!("-remote -keep-token {others}")), "loses node_meta.owner");
+    says(fleet.device("provision", &format!("-remote -keep-token {others}")), "loses node_meta.site");
     let shown = fleet.device("show", "boards/pump.img")?;
     assert!(shown.contains("attic") && shown.contains("rack") && !shown.contains("carol"), "{shown}");
     Ok(())

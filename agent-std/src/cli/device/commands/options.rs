@@ -48,7 +48,7 @@ pub fn settings() -> [Arg; 10] {
         flags::list(
             "node-meta",
             "key:value",
-            "Node metadata, such as room:attic. Its other keys stay. A board has up to 4 keys, with 80 bytes in all.",
+            "Node metadata, such as room:attic. Its other keys stay if there is room. A board has up to 4 keys, with 80 bytes in all.",
         ),
         flags::list("update-key", "key", {
             "The public key from `device key`. Without one, a board takes neither updates nor settings over the air. It \

@@ -101,7 +101,8 @@ impl Registry {
         let former_meta = record.settings.as_ref().map(|settings| settings.node_meta.clone()).unwrap_or_default();
         let image = self.edit_settings(record, edit, &secret)?;
         if let Some(settings) = record.settings.as_ref().filter(|_| edit.may_drop_meta) {
-            for key in former_meta.keys().filter(|key| *key != META && !settings.node_meta.contains_key(*key)) {
+            let stays = |key: &str| settings.node_meta.contains_key(key) || key == META && record.site.is_some();
+            for key in former_meta.keys().filter(|key| !stays(key)) {
                 context
                     .complain(&format!("Warning: {name} loses node_meta.{key}, and has only the keys that you name"));
             }

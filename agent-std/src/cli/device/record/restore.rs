@@ -251,7 +251,7 @@ impl Restore {
             registry.owner(&name, true)?;
             registry.check_site(board)?;
         }
-        // If the snapshot lacks a board that was never replaced, the member that runs under its name is that board.
+        // If the snapshot lacks a board that has only ever had one token, the member with its name is that board.
         if board.stamp.revision.changes.is_empty()
             && board.record.revoked.is_empty()
             && registry.nodes.is_stray(&name)
