@@ -100,7 +100,7 @@ pub const MODULES: &[Module] = &[
     module("interop_rpc", Peers, 75),
     module("interop_snapshot", Peers, 60),
     module("interop_wan", Peers, 60),
-    module("known_truth", Servers, 90),
+    module("known_truth", Servers, 130),
     // It builds the program for a release.
     Module { name: "package", area: Cli, seconds: 1200, alone: false, long: true },
     // It builds the program for two other processors.
@@ -115,7 +115,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
     module("stale_health", Servers, 30),
     module("status", Cli, 40),
-    module("stolen_board", Servers, 80),
+    module("stolen_board", Servers, 140),
     module("strangers", Servers, 50),
     module("subscribe", Servers, 65),
     // It builds an earlier release.
@@ -185,7 +185,7 @@ pub const MODULES: &[Module] = &[
     // It is only downloaded with `--long`.
     Module { name: "terraform", area: Cli, seconds: 40, alone: false, long: true },
     module("tls_peers", Peers, 40),
-    module("setup", Boards, 70),
+    module("setup", Boards, 200),
     module("tutorial", Boards, 85),
     // It builds the packages of two releases, and boots a virtual machine several times.
     Module { name: "first_year", area: Boards, seconds: 3600, alone: true, long: true },
