@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::Command};
 
-use crate::shell::{Result, find, output, step};
+use crate::shell::{Result, find, lock_file, output, root, step};
 
 /// A package, and the file that shows whether it is installed.
 #[derive(Clone, Copy, Debug)]
@@ -124,25 +124,35 @@ impl Package {
     }
 }
 
-/// Makes sure that all of `packages` are there.
+/// Returns the names of the `packages` that [`ensure`] would install.
 ///
 /// # Errors
 ///
-/// When some are missing and we are not root, or installing fails. The message contains the command that installs them.
-pub fn ensure(packages: &[Package]) -> Result<()> {
+/// When some are missing and we cannot install them. The message contains the command that does so.
+pub fn to_install(packages: &[Package]) -> Result<Vec<&'static str>> {
     let mut missing: Vec<&str> =
         packages.iter().filter(|package| !package.is_there()).map(|package| package.name).collect();
     missing.sort_unstable();
     missing.dedup();
+    if missing.is_empty() || is_root() && find("apt-get").is_some() {
+        return Ok(missing);
+    }
+    let line = format!("apt-get install -y --no-install-recommends {}", missing.join(" "));
+    Err(format!("packages are missing; run (Debian's names):\n    sudo apt-get update && sudo {line}").into())
+}
+
+/// Makes sure that all of `packages` are there.
+///
+/// # Errors
+///
+/// As [`to_install`], or when installing fails.
+pub fn ensure(packages: &[Package]) -> Result<()> {
+    let missing = to_install(packages)?;
     if missing.is_empty() {
         return Ok(());
     }
-    let line = format!("apt-get install -y --no-install-recommends {}", missing.join(" "));
-    if !is_root() || find("apt-get").is_none() {
-        return Err(
-            format!("packages are missing; run (Debian's names):\n    sudo apt-get update && sudo {line}").into()
-        );
-    }
+    // `apt-get update` fails if another one is running, and a build of firmware may need packages at the same time.
+    let _locked = lock_file(&root().join("target/packages.lock"))?;
     eprintln!("\nPackages are installed. While another program does so too, this waits for it, for up to 15 minutes.");
     step("package lists", Command::new("apt-get").args(PATIENT).args(["update", "-qq"]))?;
     let mut install = Command::new("apt-get");

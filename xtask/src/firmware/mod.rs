@@ -184,6 +184,14 @@ fn product(board: &Board) -> Result<&str> {
 /// When something is missing and cannot be installed.
 pub fn install() -> Result<()> {
     packages::ensure(&QEMU)?;
+    install_compilers()
+}
+
+/// Installs the compilers for all boards.
+///
+/// # Errors
+/// When one is missing and cannot be installed.
+pub fn install_compilers() -> Result<()> {
     BOARDS.iter().try_for_each(|board| Toolchain::find(board.target).map(drop))
 }
 

@@ -1,9 +1,9 @@
 //! `cargo xtask test`: the unit tests and the tests of the main job, the rest of what CI runs, or some areas or modules.
 //!
 //! ```text
-//!                         ┌─> tests, helpers ─> lints, docs, … ─┐
-//! packages, real peers ───┤                                     ├─> tests ─> tests that need the processors ─> sizes
-//!                         └─> firmware ─────────────────────────┘            for themselves
+//!             ┌─> packages, real peers ─> tests, helpers ─> lints, docs, … ─┐
+//! compilers ──┤                                                             ├─> tests ─> tests that need the ─> sizes
+//!             └─> firmware ─────────────────────────────────────────────────┘            processors alone
 //! ```
 //!
 //! The tests start when all builds and lints have ended. That is a quick run; [`long`] has the runs at full length.
@@ -38,7 +38,7 @@ use long::LongTest;
 use plan::{Firmware, Plan};
 
 use crate::{
-    firmware, peers,
+    firmware, packages, peers,
     shell::{self, Result},
 };
 
@@ -57,9 +57,12 @@ struct Setting {
 impl Setting {
     /// Returns the setting of a quick run.
     fn new(peers: PathBuf) -> Result<Setting> {
-        let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
-        Ok(Setting { peers, xtask, long: false, deadline: None })
+        Ok(Setting { peers, xtask: this_program()?, long: false, deadline: None })
     }
+}
+
+fn this_program() -> Result<PathBuf> {
+    std::env::current_exe().map_err(|error| format!("cannot find this program: {error}").into())
 }
 
 /// Runs the task.
@@ -127,13 +130,13 @@ fn run_quick(plan: &Plan) -> Result<()> {
     if plan.areas.contains(&Area::Lints) {
         lints::format()?;
     }
-    plan.install()?;
-    let peers = if plan.modules.is_empty() { PathBuf::new() } else { peers::install_available()? };
-    let setting = Setting::new(peers)?;
+    // A user without root learns what is missing before any build starts.
+    packages::to_install(&plan.packages)?;
+    plan.install_compilers()?;
 
     eprintln!("\n==> Part 1 of 2: compiling. In a new clone, this takes several minutes.");
-    let (programs, compiled) = compile(plan, &setting);
-    let Some(programs) = programs else { return compiled };
+    let (ready, compiled) = compile(plan);
+    let Some(Ready { programs, setting }) = ready else { return compiled };
     // Each part runs to its end, so that one run shows all failures.
     let mut ends = vec![compiled];
     eprintln!("\n==> Part 2 of 2: running {} test programs. Their output is in {}.", programs.len(), programs::LOGS);
@@ -145,24 +148,37 @@ fn run_quick(plan: &Plan) -> Result<()> {
     shell::all_of(ends)
 }
 
+/// Test programs that can be started.
+struct Ready {
+    programs: Vec<Built>,
+    setting: Setting,
+}
+
 /// Does everything that needs a compiler. Returns the test programs if all that they start was built, and what has
 /// failed.
-fn compile(plan: &Plan, setting: &Setting) -> (Option<Vec<Built>>, Result<()>) {
+fn compile(plan: &Plan) -> (Option<Ready>, Result<()>) {
     thread::scope(|scope| {
         // Boards have target folders of their own, and mostly use only one processor, for the linker.
-        let boards = scope.spawn(|| build_firmware(plan.firmware, setting));
-        let (programs, on_host) = match plan.build() {
-            Ok(programs) => (Some(programs), lints::run(&plan.areas)),
+        let boards = scope.spawn(|| build_firmware(plan.firmware));
+        let (ready, on_host) = match prepare_tests(plan) {
+            Ok(ready) => (Some(ready), lints::run(&plan.areas)),
             Err(error) => (None, Err(error)),
         };
         let built = boards.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        let programs = if built.is_ok() { programs } else { None };
-        (programs, shell::all_of(vec![on_host, built]))
+        let ready = if built.is_ok() { ready } else { None };
+        (ready, shell::all_of(vec![on_host, built]))
     })
 }
 
-fn build_firmware(firmware: Firmware, setting: &Setting) -> Result<()> {
-    let mut build = Command::new(&setting.xtask);
+/// Installs what the tests need, and builds them. Installing leaves a processor idle, which the firmware then uses.
+fn prepare_tests(plan: &Plan) -> Result<Ready> {
+    packages::ensure(&plan.packages)?;
+    let peers = if plan.modules.is_empty() { PathBuf::new() } else { peers::install_available()? };
+    Ok(Ready { programs: plan.build()?, setting: Setting::new(peers)? })
+}
+
+fn build_firmware(firmware: Firmware) -> Result<()> {
+    let mut build = Command::new(this_program()?);
     build.args(["firmware", "build"]);
     match firmware {
         Firmware::None => Ok(()),

@@ -57,8 +57,9 @@ pub struct Plan {
     pub firmware: Firmware,
     /// Whether it is a run that developers repeat after each change.
     pub is_incremental: bool,
+    /// What its tests need. Its firmware is built without them.
+    pub packages: Vec<Package>,
     crates: Crates,
-    packages: Vec<Package>,
 }
 
 impl Plan {
@@ -113,7 +114,11 @@ impl Plan {
             // Modules of most areas have a test with a board.
             Firmware::Smallest
         };
-        let packages = if is_main_job { MAIN_PACKAGES.to_vec() } else { packages_of(&touched, !modules.is_empty()) };
+        let mut packages =
+            if is_main_job { MAIN_PACKAGES.to_vec() } else { packages_of(&touched, !modules.is_empty()) };
+        if firmware == Firmware::Tested {
+            packages.extend(firmware::QEMU);
+        }
         Ok(Plan { areas, modules, firmware, is_incremental: true, crates: Crates::OfAreas, packages })
     }
 
@@ -127,14 +132,13 @@ impl Plan {
         }
     }
 
-    /// Installs its packages, and the compilers for its firmware.
+    /// Installs the compilers for its firmware.
     ///
     /// # Errors
     /// When something is missing and cannot be installed.
-    pub fn install(&self) -> Result<()> {
-        packages::ensure(&self.packages)?;
+    pub fn install_compilers(&self) -> Result<()> {
         if self.firmware == Firmware::Tested || self.areas.contains(&Area::Lints) {
-            firmware::install()
+            firmware::install_compilers()
         } else if self.firmware == Firmware::Smallest {
             firmware::install_smallest()
         } else {
