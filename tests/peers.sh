@@ -108,16 +108,22 @@ agent() {
   rm -f "$folder/bin/$1.missing"
   if ! install "$@"; then
     echo "$why" >"$folder/bin/$1.missing"
-    status=$unavailable
+    return $unavailable
   fi
 }
 
 case ${2:-} in
   '')
-    status=0
-    agent consul bullseye consul
-    agent serf bookworm serf
-    agent serf-0.10 trixie serf
+    # Each comes from another release, so they share no files.
+    downloads=()
+    agent consul bullseye consul & downloads+=($!)
+    agent serf bookworm serf & downloads+=($!)
+    agent serf-0.10 trixie serf & downloads+=($!)
+    status=0 is_broken=
+    for download in "${downloads[@]}"; do
+      wait "$download" || { status=$?; [ $status = $unavailable ] || is_broken=1; }
+    done
+    [ -z "$is_broken" ] || exit 1
     if [ $status != 0 ]; then
       echo "peers.sh: if this machine has no package lists yet, run apt-get update. Or put Consul 1.8.7, Serf 0.9.4 and" >&2
       echo "Serf 0.10.1 into one folder as consul, serf and serf-0.10, and set LICTOR_PEERS to it." >&2
