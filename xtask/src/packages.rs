@@ -5,7 +5,7 @@ use std::{path::Path, process::Command};
 use crate::shell::{Result, find, lock_file, output, root, step};
 
 /// A package, and the file that shows whether it is installed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Package {
     /// The package's name in Debian 12.
     pub name: &'static str,

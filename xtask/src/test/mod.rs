@@ -134,7 +134,7 @@ fn run_quick(plan: &Plan) -> Result<()> {
     packages::to_install(&plan.packages)?;
     plan.install_compilers()?;
 
-    eprintln!("\n==> Part 1 of 2: compiling. In a new clone, this takes several minutes.");
+    eprintln!("\n==> Part 1 of 2: installing and compiling. In a new clone, this takes several minutes.");
     let (ready, compiled) = compile(plan);
     let Some(Ready { programs, setting }) = ready else { return compiled };
     // Each part runs to its end, so that one run shows all failures.

@@ -132,11 +132,15 @@ impl Plan {
         }
     }
 
-    /// Installs the compilers for its firmware.
+    /// Installs the compilers for its firmware and its tests in C.
     ///
     /// # Errors
     /// When something is missing and cannot be installed.
     pub fn install_compilers(&self) -> Result<()> {
+        if packages::C_TESTS.iter().any(|package| self.packages.contains(package)) {
+            // These packages may upgrade gcc and the C library, which must not happen during a build.
+            packages::ensure(&packages::C_TESTS)?;
+        }
         if self.firmware == Firmware::Tested || self.areas.contains(&Area::Lints) {
             firmware::install_compilers()
         } else if self.firmware == Firmware::Smallest {
