@@ -438,7 +438,8 @@ fn only_the_former_commands_drop_metadata_that_has_no_room() -> Result<()> {
     fleet.provision("pump", "-node-meta=room:cellar -node-meta=owner:carol -node-meta=site:lab")?;
     let others = "-node-meta=room:attic -node-meta=rack:7 -node-meta=row:2 -out=boards/pump.img pump";
     refuses(fleet.device("set", others), "room for 4 keys");
-    says(fleet.device("provision", &format!("-remote -keep-token {others}")), "loses node_meta.site");
+    let printed = fleet.device("provision", &format!("-remote -keep-token {others}"))?;
+    assert!(printed.contains("loses node_meta.owner") && printed.contains("loses node_meta.site"), "{printed}");
     let shown = fleet.device("show", "boards/pump.img")?;
     assert!(shown.contains("attic") && shown.contains("rack") && !shown.contains("carol"), "{shown}");
     Ok(())
