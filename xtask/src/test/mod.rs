@@ -25,7 +25,7 @@ mod systems;
 mod workflows;
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     thread,
     time::{Duration, Instant},
@@ -61,6 +61,7 @@ impl Setting {
     }
 }
 
+/// Returns the path of xtask. It is only known before the tests are built, because that build replaces the file.
 fn this_program() -> Result<PathBuf> {
     std::env::current_exe().map_err(|error| format!("cannot find this program: {error}").into())
 }
@@ -157,9 +158,10 @@ struct Ready {
 /// Does everything that needs a compiler. Returns the test programs if all that they start was built, and what has
 /// failed.
 fn compile(plan: &Plan) -> (Option<Ready>, Result<()>) {
+    let xtask = this_program();
     thread::scope(|scope| {
         // Boards have target folders of their own, and mostly use only one processor, for the linker.
-        let boards = scope.spawn(|| build_firmware(plan.firmware));
+        let boards = scope.spawn(|| build_firmware(plan.firmware, &xtask?));
         let (ready, on_host) = match prepare_tests(plan) {
             Ok(ready) => (Some(ready), lints::run(&plan.areas)),
             Err(error) => (None, Err(error)),
@@ -174,11 +176,12 @@ fn compile(plan: &Plan) -> (Option<Ready>, Result<()>) {
 fn prepare_tests(plan: &Plan) -> Result<Ready> {
     packages::ensure(&plan.packages)?;
     let peers = if plan.modules.is_empty() { PathBuf::new() } else { peers::install_available()? };
-    Ok(Ready { programs: plan.build()?, setting: Setting::new(peers)? })
+    let setting = Setting::new(peers)?;
+    Ok(Ready { programs: plan.build()?, setting })
 }
 
-fn build_firmware(firmware: Firmware) -> Result<()> {
-    let mut build = Command::new(this_program()?);
+fn build_firmware(firmware: Firmware, xtask: &Path) -> Result<()> {
+    let mut build = Command::new(xtask);
     build.args(["firmware", "build"]);
     match firmware {
         Firmware::None => Ok(()),
