@@ -105,7 +105,7 @@ pub fn print_json(context: &mut Context<'_>, data: &impl Serialize) -> Outcome {
     Ok(())
 }
 
-/// Accepts the positional arguments after the flags.
+/// Accepts the positional arguments.
 pub fn arguments() -> Arg {
     Arg::new("args").num_args(0..).action(ArgAction::Append).trailing_var_arg(true).allow_hyphen_values(true)
 }
@@ -204,8 +204,8 @@ pub fn warn_of_unused(context: &mut Context<'_>, matches: &ArgMatches, names: &[
     }
 }
 
-/// Refuses positional arguments, in a command that changes or checks something. Flags end at the first of them, so
-/// later flags would be lost. The message does not show the arguments, because they may be secrets.
+/// Refuses positional arguments, in a command that changes or checks something. The message does not show the
+/// arguments, because they may be secrets.
 ///
 /// # Errors
 /// There is an argument that is not empty.
@@ -221,7 +221,7 @@ pub fn no_arguments(matches: &ArgMatches) -> Result<(), String> {
 /// Warns of positional arguments, in a command that only reads and where Consul ignores them.
 pub fn warn_of_arguments(context: &mut Context<'_>, matches: &ArgMatches) {
     if is_given(matches, "args") {
-        context.complain("Warning: this command takes no arguments. They have no effect, nor have flags after them");
+        context.complain("Warning: this command takes no arguments. They have no effect");
     }
 }
 

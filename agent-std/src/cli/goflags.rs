@@ -195,12 +195,17 @@ mod tests {
     }
 
     #[test]
-    fn flags_may_follow_the_names_in_our_own_commands() {
+    fn flags_may_follow_names_but_not_data() {
         let convert =
             |path, args: [&str; 3]| to_clap(&crate::cli::find(path).unwrap().command(), &args.map(str::to_owned));
         assert_eq!(convert("device restore", ["a", "-dry-run", "b"]).unwrap(), ["--dry-run=true", "--", "a", "b"]);
         assert_eq!(convert("device report", ["a", "-5", "-within=1s"]).unwrap(), ["--within=1s", "--", "a", "-5"]);
-        assert_eq!(convert("kv put", ["a", "-cas", "b"]).unwrap(), ["--", "a", "-cas", "b"]);
+        assert_eq!(convert("snapshot restore", ["a", "-token", "t"]).unwrap(), ["--token=t", "--", "a"]);
+        assert_eq!(convert("intention create", ["a", "b", "-deny"]).unwrap(), ["--deny=true", "--", "a", "b"]);
+        assert_eq!(convert("intention create", ["a", "--", "-b"]).unwrap(), ["--", "a", "-b"]);
+        for path in ["acl set-agent-token", "event", "exec", "kv put", "lock", "query", "watch"] {
+            assert_eq!(convert(path, ["a", "-token", "b"]).unwrap(), ["--", "a", "-token", "b"], "{path}");
+        }
     }
 
     #[test]

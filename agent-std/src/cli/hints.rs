@@ -11,14 +11,15 @@ use agent_base::{
 };
 use agent_config::schema::{FILE, Key, SERVICE, Shape};
 use agent_daemon::missing_leader::FoundServers;
-use clap::Command;
+use clap::{ArgMatches, Command};
 use hyper::Method;
 
 use super::{
-    Spec,
+    Spec, TAKE_DATA,
     cluster::folder::MANAGEMENT,
     commands,
     context::{Context, Failure},
+    flags,
     http_agent::HttpAgent,
     member::Member,
     own_server::{secrets, server::Server},
@@ -93,10 +94,24 @@ pub fn unknown_flag(command: &Command, flag: &str) -> Option<String> {
     Some(format!("did you mean -{name}?"))
 }
 
+/// Returns a hint if one of the arguments is a flag of a command that takes data. It does not show the flag's value.
+fn late_flag(spec: &Spec, matches: &ArgMatches) -> Option<String> {
+    if !TAKE_DATA.contains(&spec.path) {
+        return None;
+    }
+    let command = spec.command();
+    let args = flags::values(matches, "args");
+    let name = args
+        .iter()
+        .filter_map(|arg| arg.strip_prefix('-')?.trim_start_matches('-').split('=').next())
+        .find(|name| command.get_arguments().any(|flag| flag.get_long() == Some(name)))?;
+    Some(format!("-{name} was taken as an argument. `{}` needs its flags before all arguments", spec.path))
+}
+
 /// Returns a hint for a command that has failed.
-pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<String> {
+pub fn after(context: &Context<'_>, spec: &Spec, matches: &ArgMatches, failure: &Failure) -> Option<String> {
     if let Failure::Text(text) | Failure::Usage(text) = failure {
-        if let Some(hint) = unknown_keys(text) {
+        if let Some(hint) = late_flag(spec, matches).or_else(|| unknown_keys(text)) {
             return Some(hint);
         }
         if spec.path == "agent" && ErrorKind::of(text) == ErrorKind::NoDataDir {

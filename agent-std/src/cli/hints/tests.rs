@@ -40,6 +40,13 @@ fn mistyped_names_get_the_nearest_one() {
 }
 
 #[test]
+fn a_flag_after_data_is_named_without_its_value() {
+    let wanted = "-token was taken as an argument. `kv put` needs its flags before all arguments";
+    assert_eq!(hint(&["kv", "put", "a", "b", "--token=secret"], &[]), wanted);
+    assert!(!at_terminal(Product::Lictor, &["kv", "put", "a", "b", "-5"], &[]).err.contains("Hint: "));
+}
+
+#[test]
 fn unknown_settings_get_the_nearest_one() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.hcl").display().to_string();
