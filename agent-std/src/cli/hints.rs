@@ -54,13 +54,14 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
 }
 
 /// Words that people try in a group of commands, and the commands that answer them.
-const MEANT: [(&str, &str, &str); 13] = [
+const MEANT: [(&str, &str, &str); 14] = [
     ("", "health", "status"),
     ("", "init", "setup"),
     ("", "install", "setup"),
     ("", "nodes", "catalog nodes"),
     ("", "overview", "status"),
     ("", "ps", "status"),
+    ("", "start", "setup"),
     ("", "top", "status"),
     ("device", "create", "setup"),
     ("device", "delete", "remove"),

@@ -5,7 +5,7 @@ use super::Spec;
 /// The headings, each with its commands in the order in which they are shown. Every top-level command is in exactly
 /// one group.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
-    ("Common commands", &["setup", "status", "agent", "cluster", "device", "services", "acl", "snapshot"]),
+    ("Common commands", &["setup", "status", "agent", "cluster", "device", "services", "acl", "snapshot", "stop"]),
     ("Problems and alerts", &["history", "silence", "notify"]),
     ("Nodes and members", &["members", "catalog", "join", "leave", "force-leave", "maint", "rtt"]),
     ("Key/value store and automation", &["kv", "lock", "watch", "event", "exec", "query"]),

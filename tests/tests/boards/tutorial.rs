@@ -112,7 +112,7 @@ const GROW: Part = Part {
         ("", Instead(SERVERS, "grep -q NOERROR dns && ! grep NXDOMAIN dns")),
         // The board starts without the only server in its settings.
         ("", Instead(ONE, "scp -r ~/.local/share/lictor/cluster/management-token root@10.0.0.2:/work")),
-        ("", Instead(ONE, "sudo lictor setup -stop")),
+        ("", Instead(ONE, "sudo lictor stop")),
         ("", ShowsInstead("server-2", "sudo lictor kv put -token-file=management-token leader elected", "Success")),
         ("", ShowsInstead("server-2", "sudo lictor device restart -token-file=management-token oven", "has restarted")),
         ("", ShowsInstead("server-3", "dig +short @127.0.0.1 -p 8600 thermo.service.consul", "10.0.0.1")),

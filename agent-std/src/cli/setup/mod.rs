@@ -34,6 +34,7 @@ use super::{
         server::{BACKUP_POLICY, NAME, Runner, SOCKET_FILE, Server},
     },
     snapshot::backup,
+    stop,
     table::{columns, row},
 };
 
@@ -61,7 +62,7 @@ pub(super) const SPEC: Spec = Spec {
                     "Put back what the server has lost, also on a new machine: from the newest backup in this directory, or \
                      from the backup with this .snap file."
                 }),
-                flags::switch("stop", "Stop the server and its backups. Its data stays."),
+                flags::advanced(flags::switch("stop", "The same as the command `stop`.")),
             ])
         },
         run,
@@ -75,11 +76,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if os::has_unix_sockets().is_err() || !cfg!(feature = "server") {
         return Err("This command needs the whole program, on Linux or macOS".into());
     }
+    if flags::is_on(matches, "stop") {
+        return stop::own_server(context);
+    }
     let bind = flags::value(matches, "bind").map(address::parse).transpose()?;
     let home = Home::find(context)?;
-    if flags::is_on(matches, "stop") {
-        return stop(context, &Server::load(home)?.ok_or("You have not set up a server on this machine")?);
-    }
     let backup =
         flags::value(matches, "restore").map(|path| Backup::open(context, Path::new(path), &home)).transpose()?;
     let mut server = match &backup {
@@ -152,13 +153,6 @@ fn follow_secrets(server: &mut Server) -> Result<(), String> {
     }
     secrets::set_gossip_key(server, &key)?;
     control::install(server, Some("agent.hcl")).map(drop)
-}
-
-fn stop(context: &mut Context<'_>, server: &Server) -> Outcome {
-    server.check_rights(context, "setup -stop")?;
-    control::stop(server)?;
-    context.say(&format!("{NAME} is stopped. `{} setup` starts it again.", server.command(context)));
-    Ok(())
 }
 
 fn how_to_restore(context: &Context<'_>, server: &Server) -> String {

@@ -257,7 +257,7 @@ fn other_cluster(context: &Context<'_>, server: &Server) -> String {
     };
     format!(
         "This machine has another cluster than the backup, so nothing was changed. If you have created that by mistake, run \
-         `{} setup -stop`, and move these away: {}{places}",
+         `{} stop`, and move these away: {}{places}",
         server.command(context),
         server.home.path.display()
     )
