@@ -270,11 +270,7 @@ impl Request<'_> {
         let Some(metadata) = Metadata::parse(|key| registry.nodes.meta(&record.name, key)) else { return Ok(()) };
         let is_remote = metadata.protection == Some(Protection::Remote);
         if self.edit.mode().is_none() && record.settings.as_ref().is_some_and(|settings| settings.remote != is_remote) {
-            return Err(format!(
-                "{} and its record disagree about whether it is remote: run `device set` with -remote or -remote=false",
-                record.name
-            )
-            .into());
+            return Err(Error::OtherMode(record.name.clone()));
         }
         Ok(())
     }

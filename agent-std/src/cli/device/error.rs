@@ -16,6 +16,15 @@ use crate::cli::{
 /// the name of the board, unless the variant says otherwise.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    #[error(
+        "You have no cluster yet: run `sudo {command} setup` first. If another user has done that, run this command as \
+         that user. For a cluster of `cluster create`, pass its directory with -cluster"
+    )]
+    NoCluster { command: &'static str },
+    #[error("The flag -cluster is needed.")]
+    NoDirectory,
+    #[error("The server is not running: start it with `{command} setup`")]
+    ServerStopped { command: String },
     #[error("There is no board {0}. `device list` shows the boards, and `device setup` adds one")]
     NoBoard(String),
     #[error("No board {0} has a record, and there is no such file. `device list` shows the boards and devices")]
@@ -52,6 +61,14 @@ pub enum Error {
          rotate {0}` gives it a new token. To lock it out, add -force"
     )]
     StillRuns(String),
+    #[error("{name} may still run, but its checks cannot be read: {source}. Add -force to go on")]
+    MayRun { name: String, source: ClientError },
+    #[error("{0} was removed or replaced while this command ran, so its new settings are void")]
+    Superseded(String),
+    #[error("{0} and its record disagree about whether it is remote: run `device set` with -remote or -remote=false")]
+    OtherMode(String),
+    #[error("{name} cannot have the site {site}, because {why}")]
+    SiteUnsupported { name: String, site: String, why: String },
     #[error(
         "{0} takes no settings over the air: that needs an ESP32 or a Pico, and an -update-key in its settings. \
          Connect it, and use -cable of `device set` or `device rotate`. An emulated board needs no flag"
@@ -67,6 +84,13 @@ pub enum Error {
     )]
     UnknownSettings(String),
     #[error(
+        "This cluster directory does not know which token {0} has. Pass the board's image, use the directory that \
+         changed it last, or add it again with `device setup`"
+    )]
+    UnknownToken(String),
+    #[error("The token of {0} cannot be read: that needs acl = \"write\"")]
+    HiddenToken(String),
+    #[error(
         "{0} was changed with another copy of the cluster directory, and also with this one. Copy its record in \
          boards.d from there, or run `device restore -force {0}` if this one is right"
     )]
@@ -78,6 +102,8 @@ pub enum Error {
          run `device restore -force {path}`. Otherwise, delete the image"
     )]
     DoubtfulImage { name: String, path: String, why: &'static str },
+    #[error("-out names {path}, which is not {expected}: choose another file, or delete it")]
+    OtherFile { path: String, expected: &'static str },
     #[error("Error in {origin}: {why}")]
     Invalid { origin: String, why: String },
     #[error("Error {doing} {}: {}", path.display(), io_error_text(source))]
@@ -109,6 +135,14 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the cluster has refused a request, or has not answered it.
+    pub fn is_from_cluster(&self) -> bool {
+        matches!(
+            self,
+            Error::Request { .. } | Error::NoAcls | Error::Denied(_) | Error::Unreachable(_) | Error::HiddenToken(_)
+        )
+    }
+
     /// Returns the argument of `map_err` for a request. `doing` continues "Error", and is followed by the `subject`.
     pub fn request(doing: &str, subject: &str) -> impl Fn(ClientError) -> Error {
         move |source| Error::Request { doing: format!("{doing} {subject}"), source }

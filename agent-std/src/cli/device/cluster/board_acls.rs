@@ -41,7 +41,7 @@ pub fn read_tokens(acls: &BoardAcls, client: &Client, board: &str) -> Result<Vec
             .get(&token_path(text(listed, "AccessorID")), &[])
             .map_err(Error::request("reading the token of", board))?;
         if !is_uuid(&token.secret_id) {
-            return Err(format!("The token of {board} cannot be read: that needs acl = \"write\"").into());
+            return Err(Error::HiddenToken(board.to_owned()));
         }
         Ok(token)
     };

@@ -102,7 +102,7 @@ fn remove_board(context: &mut Context<'_>, access: &Access, nodes: &Nodes, name:
     let mut unrecorded = None;
     let opened = match open(access) {
         // Nothing in the directory may save the token of a stolen board.
-        Err(error @ (Error::Busy(_) | Error::File { .. } | Error::Invalid { .. } | Error::Message(_))) => {
+        Err(error) if !error.is_from_cluster() => {
             unrecorded = Some(error);
             open(&Access { client: client.clone(), directory: None })
         }

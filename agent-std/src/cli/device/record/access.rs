@@ -31,7 +31,7 @@ impl Access {
         let directory = directory(context, matches)?;
         let own = Server::of_user(context).filter(|server| server.home.cluster() == directory);
         if let Some(server) = own.filter(|server| !server.answers() && !Server::is_bypassed(context, matches)) {
-            return Err(format!("The server is not running: start it with `{} setup`", server.command(context)).into());
+            return Err(Error::ServerStopped { command: server.command(context) });
         }
         Ok(Access { client: Client::for_folder(context, matches, Some(&directory))?, directory: Some(directory) })
     }
@@ -65,11 +65,7 @@ pub fn directory(context: &Context<'_>, matches: &ArgMatches) -> Result<PathBuf,
     let own = Server::in_use(context, matches)?.map(|server| server.home.cluster());
     let found = own.unwrap_or_else(|| cluster_directory(context, folder::DEFAULT));
     if !found.is_dir() {
-        return Err(Error::Message(format!(
-            "You have no cluster yet: run `sudo {} setup` first. If another user has done that, run this command as that \
-             user. For a cluster of `cluster create`, pass its directory with -cluster",
-            context.product.command()
-        )));
+        return Err(Error::NoCluster { command: context.product.command() });
     }
     Ok(found)
 }

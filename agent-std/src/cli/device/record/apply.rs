@@ -96,8 +96,11 @@ impl Registry {
     /// Checks that the servers would confine the board to its site.
     pub(super) fn check_site(&self, board: &Board) -> Result<(), Error> {
         let Some(site) = &board.record.site else { return Ok(()) };
-        check_servers(&self.nodes.members)
-            .map_err(|why| format!("{} cannot have the site {site}, because {why}", board.record.name).into())
+        check_servers(&self.nodes.members).map_err(|why| Error::SiteUnsupported {
+            name: board.record.name.clone(),
+            site: site.clone(),
+            why,
+        })
     }
 
     /// Whether any site has a role.

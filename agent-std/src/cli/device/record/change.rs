@@ -96,9 +96,7 @@ impl Registry {
         };
         if !is_wanted {
             self.save_followed(board)?;
-            return Err(
-                format!("{name} was removed or replaced while this command ran, so its new settings are void").into()
-            );
+            return Err(Error::Superseded(name));
         }
         if planned.site != before.site {
             board.record.site.clone_from(&planned.site);

@@ -18,8 +18,7 @@ use crate::cli::{
 pub fn check_target(path: &str) -> Result<(), Error> {
     match files::previous(path) {
         Some(bytes) if !bytes.is_empty() && Settings::decode(&bytes) == Err(provision::Error::NotSettings) => {
-            Err(format!("-out names {path}, which is not the image of a board: choose another file, or delete it")
-                .into())
+            Err(Error::OtherFile { path: path.to_owned(), expected: "the image of a board" })
         }
         _ => Ok(()),
     }

@@ -220,9 +220,7 @@ impl Registry {
         match remote::is_live(&self.access.client, name) {
             Ok(false) => Ok(()),
             Ok(true) => Err(Error::StillRuns(name.clone())),
-            Err(error) => {
-                Err(format!("{name} may still run, but its checks cannot be read: {error}. Add -force to go on").into())
-            }
+            Err(source) => Err(Error::MayRun { name: name.clone(), source }),
         }
     }
 

@@ -200,7 +200,7 @@ impl Registry {
         let defaults = match (self.defaults.take(), &self.access.directory) {
             (Some(known), _) => known,
             (None, Some(directory)) => Defaults::read(&self.access.client, directory)?,
-            (None, None) => return Err(Error::Message("The flag -cluster is needed.".to_owned())),
+            (None, None) => return Err(Error::NoDirectory),
         };
         Ok(self.defaults.insert(defaults))
     }

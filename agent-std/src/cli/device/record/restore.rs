@@ -286,12 +286,7 @@ impl Restore {
     fn overrule(&self, registry: &mut Registry, board: &mut Board) -> Result<(), Error> {
         let record = &mut board.record;
         if record.token.is_none() {
-            return Err(format!(
-                "This cluster directory does not know which token {} has. Pass the board's image, use the directory \
-                 that changed it last, or add it again with `device setup`",
-                record.name
-            )
-            .into());
+            return Err(Error::UnknownToken(record.name.clone()));
         }
         for id in record.token.iter().chain(&record.rotated).map(|secret| key_id(secret)) {
             if registry.revoked.entry(record.name.to_ascii_lowercase()).or_default().remove(&id) && !self.is_dry {
