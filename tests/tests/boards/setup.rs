@@ -125,7 +125,9 @@ fn a_server_without_root_can_be_repeated_and_keeps_its_token_to_itself() {
         run("test -n \"$(XDG_DATA_HOME=/elsewhere lictor kv get colour)\""),
         run("fails 'names an agent' lictor acl enable -http-addr=127.0.0.1:9"),
         run("CONSUL_HTTP_ADDR=127.0.0.1:9 fails 'names an agent' lictor device setup -board=emulated oven"),
-        run("fails '`device stop NAME`' lictor stop oven && fails 'not set up' as other lictor stop && lictor kv get colour"),
+        run(
+            "fails '`device stop NAME`' lictor stop oven && fails 'not set up' as other lictor stop && lictor kv get colour",
+        ),
         run("lictor stop"),
         // Whoever opens the port in the meantime gets no token.
         StartsInstead(

@@ -11,6 +11,7 @@ use agent_tests::{
     secure_cluster::SecureCluster,
     wait,
 };
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
 pub struct Fleet(pub SecureCluster);
@@ -442,6 +443,26 @@ fn only_the_former_commands_drop_metadata_that_has_no_room() -> Result<()> {
     assert!(printed.contains("loses node_meta.owner") && printed.contains("loses node_meta.site"), "{printed}");
     let shown = fleet.device("show", "boards/pump.img")?;
     assert!(shown.contains("attic") && shown.contains("rack") && !shown.contains("carol"), "{shown}");
+    Ok(())
+}
+
+#[test]
+fn a_sleeping_device_keeps_all_but_its_key_in_a_rotation() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let record = || fleet.0.get("/v1/kv/lictor/devices/door?raw");
+    let printed = fleet.0.manage(&["device", "add", "-service=door:80", "-settings=led", "-site=acme", "door"])?;
+    fs::write(fleet.0.path("door.key"), printed)?;
+    let mut wanted = record()?;
+    refuses(fleet.device("rotate", "door"), "door is a sleeping device");
+    refuses(fleet.device("rotate", "door -out=door.key -settings=door.json"), "-settings is not for");
+    refuses(fleet.device("rotate", "door -out=cluster/management-token"), "not the key of a sleeping device");
+    assert_eq!(record()?, wanted);
+
+    says(fleet.device("rotate", "door -out=door.key"), "The new key of door");
+    let key = STANDARD.encode(fs::read(fleet.0.path("door.key"))?);
+    assert_ne!(wanted["key"], key);
+    wanted["key"] = key.into();
+    assert_eq!(record()?, wanted);
     Ok(())
 }
 

@@ -74,6 +74,11 @@ pub enum Error {
          Connect it, and use -cable of `device set` or `device rotate`. An emulated board needs no flag"
     )]
     CableOnly(String),
+    #[error(
+        "{0} is a sleeping device, which cannot receive a key. `device rotate -out=FILE` writes a new one for its \
+         settings, and locks the device out until it has that"
+    )]
+    Sleeps(String),
     #[error("-key is not a private key of {0}. `device show {0}` lists the public halves of its update keys")]
     OtherUpdateKey(String),
     #[error("The token of {0} was given other policies by hand: add the rule to one of those")]

@@ -383,6 +383,24 @@ pub const PARTS: &[Part] = &[
             ("lictor device report", Shows("server-1", "Reported device: kitchen")),
             ("dig", Shows("server-1", "127.0.0.1")),
             ("dig", Shows("server-1", "80 kitchen.node.dc1.consul.")),
+            ("", Instead(ONE, "cp kitchen.key old.key")),
+            ("lictor device rotate", Runs(ONE)),
+            (
+                "",
+                ShowsInstead(
+                    "server-1",
+                    "lictor device report -key-file=old.key -within=60s kitchen battery=83 2>&1 || true",
+                    "No gateway",
+                ),
+            ),
+            (
+                "",
+                ShowsInstead(
+                    "server-1",
+                    "lictor device report -key-file=kitchen.key -within=60s kitchen battery=83",
+                    "Reported",
+                ),
+            ),
             ("lictor device list", Shows("server-1", "passing  60s     83")),
             ("lictor device remove", Runs(ONE)),
             ("", ShowsInstead("server-1", "lictor device list 2>&1", "No boards or devices")),

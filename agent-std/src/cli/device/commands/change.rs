@@ -6,12 +6,14 @@ use clap::{Arg, ArgMatches, Command};
 use super::options;
 use crate::cli::{
     CommandKind, Spec,
+    client::Client,
     context::{Context, Failure, Outcome, single},
     device::{
         delivery::Request,
         error::Error,
         ota::{configure::Options, key, stages},
         record::{State, access::Access, change::Intent, edit::Edit, registry::Registry},
+        sleeping,
     },
     flags,
     interrupt::Interrupt,
@@ -63,13 +65,15 @@ pub(crate) const REPLACE: Spec = Spec {
 
 pub(crate) const ROTATE: Spec = Spec {
     path: "device rotate",
-    synopsis: "Gives a board a new token",
+    synopsis: "Gives a board a new token, or a sleeping device a new key",
     usage: "[options] NAME",
     about: "Gives the board a new token, over the air with -key, or on USB with -cable. An emulated board needs neither. \
             Both tokens hold until the board runs with the new one, so you can repeat an interrupted command.\n\n\
             Whoever uses the old token meanwhile can read the new one. If the board was stolen, use `{cmd} device \
             remove`.\n\n\
-            $ {cmd} device rotate pump -key=release.key",
+            A sleeping device gets a new key, which goes to the file of -out. Its old key stops working at once.\n\n\
+            $ {cmd} device rotate pump -key=release.key\n\
+            $ {cmd} device rotate kitchen -out=kitchen.key",
     kind: CommandKind::Leaf {
         flags: |command| common(command).args(routes()),
         run: |context, matches| run(context, matches, Intent::Rotate),
@@ -121,7 +125,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Outco
     let route = route(context, matches)?;
     let mut cable = options::cable(matches)?;
     cable.writes_firmware = intent.is_replacement() || cable.kind.firmware.is_some();
-    let access = Access::required(context, matches)?;
+    let access = Access::required(context, matches);
+    if intent == Intent::Rotate
+        && let Some(client) = client_of_sleeping_device(context, matches, &access, &name)
+    {
+        flags::refuse(matches, &["settings"], "is not for a sleeping device")?;
+        let Route::File(path) = route else { return Err(Error::Sleeps(name).into()) };
+        return sleeping::rotate::run(context, &client, &name, &path);
+    }
+    let access = access?;
     let mut registry = Registry::read(&access)?;
     let board = registry.board(&name)?;
     registry.check(&board, intent)?;
@@ -159,6 +171,21 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Outco
         }
     }
     Ok(())
+}
+
+/// Returns a client if `name` is a sleeping device. That needs no cluster directory.
+fn client_of_sleeping_device(
+    context: &Context<'_>,
+    matches: &ArgMatches,
+    access: &Result<Access, Error>,
+    name: &str,
+) -> Option<Client> {
+    let client = match access {
+        Ok(access) => access.client.clone(),
+        Err(Error::NoCluster { .. }) => Client::for_cluster(context, matches).ok()?,
+        Err(_) => return None,
+    };
+    sleeping::records::exists(&client, name).then_some(client)
 }
 
 fn route(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Route, Error> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use agent_base::{model::ByteString, site};
-use agent_devices::{KEYS, Record, SERVICE, Service};
+use agent_devices::{Record, SERVICE, Service};
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
@@ -39,7 +39,7 @@ pub(crate) const SPEC: Spec = Spec {
                     "name",
                     "The site of the device. It keeps it until another one is given, or -site=\"\".",
                 ),
-                flags::switch("new-key", "Replace the key of a device that was added before."),
+                flags::advanced(flags::switch("new-key", "Also replace its key. `device rotate` does only that.")),
                 flags::text("out", "file", {
                     "Write the 32 bytes of the key here, instead of printing them. Only the owner may read the file."
                 }),
@@ -53,8 +53,7 @@ pub(crate) const SPEC: Spec = Spec {
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let name = records::name(matches)?;
     let services = flags::values(matches, "service").iter().map(|text| service(text)).collect::<Result<_, _>>()?;
-    let mut new_key = [0; 32];
-    getrandom::fill(&mut new_key).map_err(|error| format!("Error generating a key: {error}"))?;
+    let new_key = records::new_key()?;
     let settings = flags::value(matches, "settings").unwrap_or_default().to_owned();
     let site = match flags::value(matches, "site") {
         Some("") => Some(String::new()),
@@ -73,7 +72,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         record.key = known.record.as_ref().filter(|_| !replaces_key).map_or(new_key, |(_, before)| before.key);
         let former_site = known.record.as_ref().map(|(_, before)| before.site.clone());
         record.site = site.clone().or(former_site).unwrap_or_default();
-        operations(&name, &mut record, &known)
+        Ok(operations(&name, &mut record, &known))
     })?;
     let gateways = client.get::<Vec<Value>>(&format!("/v1/catalog/service/{SERVICE}"), &[]);
     if gateways.is_ok_and(|gateways| gateways.is_empty()) {
@@ -104,17 +103,15 @@ fn service(text: &str) -> Result<Service, String> {
 }
 
 /// Returns the operations that store the record. If the device has a node, its services change at once.
-fn operations(name: &str, record: &mut Record, known: &Known) -> Result<Value, String> {
+fn operations(name: &str, record: &mut Record, known: &Known) -> Value {
     let (index, before) = known.record.as_ref().map_or((0, &[][..]), |(index, before)| (*index, &before.services));
     // Tags can only be written by hand. They stay.
     for service in &mut record.services {
         let same = before.iter().find(|before| before.name == service.name);
         service.tags = same.map_or(Vec::new(), |same| same.tags.clone());
     }
-    let json = serde_json::to_vec(record).map_err(|error| error.to_string())?;
-    let key = format!("{KEYS}{name}");
-    let mut all = vec![json!({"KV": {"Verb": "cas", "Key": key, "Value": ByteString(json), "Index": index}})];
-    let Some(node) = &known.node else { return Ok(all.into()) };
+    let mut all = vec![records::store(name, record, index)];
+    let Some(node) = &known.node else { return all.into() };
     // A device that is silent would never get there otherwise.
     if let Some(node) = node.node.as_ref().filter(|node| site::of(node.meta.as_ref()) != record.site)
         && !record.site.is_empty()
@@ -135,7 +132,7 @@ fn operations(name: &str, record: &mut Record, known: &Known) -> Result<Value, S
     all.extend(
         gone.map(|id| json!({"Service": {"Verb": "delete", "Node": name, "Service": {"ID": id, "Service": id}}})),
     );
-    Ok(all.into())
+    all.into()
 }
 
 #[cfg(test)]
@@ -159,7 +156,7 @@ mod tests {
         };
         let mut after = record(vec![service("lamp", 2)]);
         let known = Known { record: Some((9, before)), node: Some(node(&["lamp", "thermo", "by-hand"])) };
-        let all = operations("kitchen", &mut after, &known).unwrap();
+        let all = operations("kitchen", &mut after, &known);
         assert_eq!(all[0]["KV"]["Index"], 9);
         assert_eq!(all[1]["Service"]["Service"]["Tags"], json!(["indoor"]));
         assert_eq!(
@@ -169,7 +166,7 @@ mod tests {
             })
         );
         assert_eq!(all.as_array().unwrap().len(), 3);
-        let all = operations("kitchen", &mut after, &Known { record: None, node: None }).unwrap();
+        let all = operations("kitchen", &mut after, &Known { record: None, node: None });
         assert_eq!((all.as_array().unwrap().len(), &all[0]["KV"]["Index"]), (1, &json!(0)));
     }
 

@@ -3,3 +3,4 @@
 pub(crate) mod add;
 pub(crate) mod records;
 pub(crate) mod report;
+pub(crate) mod rotate;

@@ -1,13 +1,14 @@
-//! Reads and changes the records and nodes of devices that sleep, for `device add` and `device remove`.
+//! Reads and changes the records and nodes of devices that sleep, for `device add`, `rotate` and `remove`.
 
 use agent_base::{
     error_kind::ErrorKind,
-    model::{DirEntry, NodeInfo, NodeServices},
+    model::{ByteString, DirEntry, NodeInfo, NodeServices},
 };
 use agent_devices::{KEYS, Record, is_name};
+use agent_embedded::sleeping::Key;
 use agent_health::NodeKind;
 use clap::ArgMatches;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cli::{
     client::{Client, ClientError},
@@ -56,6 +57,27 @@ pub fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
+/// Whether a sleeping device with this name was added, and the client may read its record.
+pub fn exists(client: &Client, name: &str) -> bool {
+    is_name(name) && read(client, name).is_ok_and(|known| known.record.is_some() && !known.is_foreign())
+}
+
+/// Returns a random key.
+///
+/// # Errors
+/// The system has no random data.
+pub fn new_key() -> Result<Key, String> {
+    let mut key = Key::default();
+    getrandom::fill(&mut key).map_err(|error| format!("Error generating a key: {error}"))?;
+    Ok(key)
+}
+
+/// Returns the operation that stores a record, unless it has changed since it had this `index`.
+pub fn store(name: &str, record: &Record, index: u64) -> Value {
+    let value = ByteString(serde_json::to_vec(record).expect("a record has no map"));
+    json!({"KV": {"Verb": "cas", "Key": format!("{KEYS}{name}"), "Value": value, "Index": index}})
+}
+
 /// Changes a device: `change` returns the operations of a transaction. They must fail if the device was changed since it was
 /// read, and are then made again.
 ///
@@ -68,21 +90,7 @@ pub fn change(
 ) -> Result<(), String> {
     let mut last = String::new();
     for _ in 0..TRIES {
-        let failed = |error: ClientError| match error {
-            ClientError::BareStatus(403) => format!(
-                "Error reading device {name}: {error}. The token needs key:read for {KEYS}{name}, and node:write for {name}"
-            ),
-            error => format!("Error reading device {name}: {error}"),
-        };
-        let entries: Option<Vec<DirEntry>> = client.find(&format!("/v1/kv/{KEYS}{name}"), &[]).map_err(failed)?;
-        let record = entries.into_iter().flatten().next().map(|entry| {
-            let record = Record::parse(&entry.value.unwrap_or_default().0);
-            Ok::<_, String>((entry.modify_index, record.map_err(|why| format!("Error in {KEYS}{name}: {why}"))?))
-        });
-        let node: Option<NodeServices> = client.get(&format!("/v1/catalog/node/{name}"), &[]).map_err(failed)?;
-        // This route also finds a node whose ID begins with the name.
-        let node = node.filter(|found| found.node.as_ref().is_some_and(|node| node.node.eq_ignore_ascii_case(name)));
-        let operations = change(Known { record: record.transpose()?, node })?;
+        let operations = change(read(client, name)?)?;
         match client.put("/v1/txn", &[], operations.to_string()) {
             Ok(_) => return Ok(()),
             Err(ClientError::Status { status: 409, body }) if is_stale(&body) => last = body,
@@ -90,6 +98,24 @@ pub fn change(
         }
     }
     Err(format!("Error changing device {name}: another client is changing it at the same time: {last}"))
+}
+
+fn read(client: &Client, name: &str) -> Result<Known, String> {
+    let failed = |error: ClientError| match error {
+        ClientError::BareStatus(403) => format!(
+            "Error reading device {name}: {error}. The token needs key:read for {KEYS}{name}, and node:write for {name}"
+        ),
+        error => format!("Error reading device {name}: {error}"),
+    };
+    let entries: Option<Vec<DirEntry>> = client.find(&format!("/v1/kv/{KEYS}{name}"), &[]).map_err(failed)?;
+    let record = entries.into_iter().flatten().next().map(|entry| {
+        let record = Record::parse(&entry.value.unwrap_or_default().0);
+        Ok::<_, String>((entry.modify_index, record.map_err(|why| format!("Error in {KEYS}{name}: {why}"))?))
+    });
+    let node: Option<NodeServices> = client.get(&format!("/v1/catalog/node/{name}"), &[]).map_err(failed)?;
+    // This route also finds a node whose ID begins with the name.
+    let node = node.filter(|found| found.node.as_ref().is_some_and(|node| node.node.eq_ignore_ascii_case(name)));
+    Ok(Known { record: record.transpose()?, node })
 }
 
 /// Whether a transaction has failed because somebody else has changed the same key or node. `body` is its answer.
