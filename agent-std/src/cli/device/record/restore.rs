@@ -17,6 +17,7 @@ use crate::cli::{
     cluster::folder,
     context::Context,
     device::{
+        cable::emulated::Emulator,
         cluster::policy::{self, Needs},
         error::Error,
         image::site::{Recorded, Wanted},
@@ -129,6 +130,10 @@ impl Restore {
             registry.save_followed(board)?;
         }
         if !self.is_dry && has_remnants {
+            // Its node would return while it gossips.
+            if let Some(directory) = &registry.access.directory {
+                Emulator::new(directory, &name).stop()?;
+            }
             registry.delete_node(&name)?;
             registry.delete_policy(board)?;
         }
