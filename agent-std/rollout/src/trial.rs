@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use agent_embedded::{
     report::Reset,
-    update::{Metadata, Refusal, Status, TRIAL_TIMEOUT},
+    update::{Metadata, Protection, Refusal, Status, TRIAL_TIMEOUT},
 };
 
 use crate::{
@@ -20,6 +20,8 @@ const READ: Duration = Duration::from_secs(180);
 const DOWNLOAD: Duration = Duration::from_secs(30 * 60);
 /// The most orders for one board, if its trials end for reasons that say nothing about the release.
 const ORDERS: u8 = 3;
+/// What the user reads while a board may be on a trial in which it cannot join.
+const AWAY: &str = "no answer: waiting up to 13 minutes for it to join, or to roll back";
 
 /// How far a board has got with its order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,7 +110,7 @@ impl Trial {
         self.mute = Duration::ZERO;
         let progress = self.progress(&metadata, before.attempt, plan.goal);
         match progress {
-            Progress::Unread | Progress::Loading => self.before_trial(elapsed, progress, board, before),
+            Progress::Unread | Progress::Loading => self.before_trial(elapsed, progress, board, before, plan.goal),
             Progress::Trial => self.on_trial(elapsed, board, before, plan),
             Progress::Kept => Verdict::Kept,
             Progress::RolledBack => match (abandoned(&metadata), metadata.panic) {
@@ -161,8 +163,7 @@ impl Trial {
     fn on_absence(&mut self, elapsed: Duration, goal: Goal) -> Verdict {
         self.absent += elapsed;
         self.healthy = None;
-        // Its failure is noticed a while after its start.
-        self.has_timed_out |= self.absent + ABSENCE > TRIAL_TIMEOUT;
+        self.note_silence();
         // A board says that it loads a release, but restarts at once with new settings.
         if self.furthest == Progress::Unread && goal != Goal::Settings {
             return match self.absent > ABSENCE {
@@ -172,8 +173,24 @@ impl Trial {
         }
         match self.absent > ROLLBACK {
             true => Verdict::Failed("it has not come back: if it is not switched off, check it on site".to_owned()),
-            false => Verdict::Wait("no answer: waiting up to 13 minutes for it to join, or to roll back"),
+            false => Verdict::Wait(AWAY),
         }
+    }
+
+    /// A remote board restarts with new settings at once, and counts as a member until its heartbeats are overdue. That
+    /// may take longer than its trial, so it may be away although the catalog does not say so.
+    fn on_unnoticed_absence(&mut self) -> Verdict {
+        self.note_silence();
+        match self.unread {
+            time if time > ROLLBACK => Verdict::Failed("it has not answered its order within 13 minutes".to_owned()),
+            time if time > SETTLE => Verdict::Wait(AWAY),
+            _ => Verdict::Wait(""),
+        }
+    }
+
+    fn note_silence(&mut self) {
+        // Its failure is noticed a while after its start.
+        self.has_timed_out |= self.unread + self.absent + ABSENCE > TRIAL_TIMEOUT;
     }
 
     fn on_muteness(&mut self, elapsed: Duration) -> Verdict {
@@ -189,7 +206,14 @@ impl Trial {
         }
     }
 
-    fn before_trial(&mut self, elapsed: Duration, progress: Progress, board: &Board, before: &mut Baseline) -> Verdict {
+    fn before_trial(
+        &mut self,
+        elapsed: Duration,
+        progress: Progress,
+        board: &Board,
+        before: &mut Baseline,
+        goal: Goal,
+    ) -> Verdict {
         self.healthy = None;
         self.before_trial += elapsed;
         // A board that cannot register any more does not say that its trial has begun.
@@ -210,9 +234,13 @@ impl Trial {
             return Verdict::Wait("downloading");
         }
         self.unread += elapsed;
+        let is_denied = board.metadata.is_some_and(|metadata| metadata.is_denied);
+        let is_remote = board.metadata.is_some_and(|metadata| metadata.protection == Some(Protection::Remote));
+        if goal == Goal::Settings && is_remote && !is_denied {
+            return self.on_unnoticed_absence();
+        }
         match self.unread {
             time if time > READ => {
-                let is_denied = board.metadata.is_some_and(|metadata| metadata.is_denied);
                 let cause = if is_denied { format!(", because {DENIED}") } else { String::new() };
                 Verdict::Failed(format!("it has not read its order within 3 minutes{cause}"))
             }

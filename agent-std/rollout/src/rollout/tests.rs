@@ -1,6 +1,9 @@
 //! Single cases, with boards that are only entries in the catalog. The simulator has the boards' own logic.
 
-use agent_embedded::{report::Reset, update::Panic};
+use agent_embedded::{
+    report::Reset,
+    update::{Panic, Protection},
+};
 
 use super::*;
 use crate::{Goal, Limits, Most, Severity, Summary, board::tests::health};
@@ -211,6 +214,52 @@ fn every_wait_has_a_limit() {
         let summary = fleet.finish();
         assert!(summary.lines[0].starts_with(&format!("b0: {why}")), "{summary:?}");
         assert!(fleet.now < Duration::from_secs(31 * 60));
+    }
+}
+
+/// Orders new settings for a remote board, and lets `seconds` pass in which the catalog does not change.
+fn silent_remote_board(seconds: u64) -> Fleet {
+    let mut fleet = Fleet::new(1, LIMITS);
+    fleet.obeys = false;
+    fleet.metadata("b0").protection = Some(Protection::Remote);
+    fleet.metadata("b0").attempt = Some(0);
+    fleet.rollout.plan.goal = Goal::Settings;
+    fleet.restart();
+    fleet.until_orders(1);
+    (0..seconds / 2).for_each(|_| fleet.step());
+    fleet
+}
+
+#[test]
+fn a_remote_board_with_a_long_heartbeat_may_join_late_with_new_settings() {
+    let mut fleet = silent_remote_board(8 * 60);
+    fleet.metadata("b0").attempt = Some(fleet.baselines["b0"].attempt);
+    fleet.says("b0", 16, Status::SettingsTrial);
+    (0..40).for_each(|_| fleet.step());
+    assert_eq!(fleet.confirmed, ["b0"]);
+}
+
+#[test]
+fn a_remote_board_that_stays_silent_with_new_settings_fails_with_the_cause() {
+    let rolls_back: Change = |fleet| {
+        fleet.board("b0").is_member = false;
+        (0..170).for_each(|_| fleet.step());
+        fleet.board("b0").is_member = true;
+        fleet.metadata("b0").attempt = Some(fleet.baselines["b0"].attempt);
+        fleet.metadata("b0").reset = Some(Reset::Software);
+        fleet.says("b0", 16, Status::SettingsRolledBack);
+    };
+    let cases: [(Change, &str, u64); 3] = [
+        (rolls_back, "it has not joined on trial", 12),
+        (|_| {}, "it has not answered its order within 13 minutes", 15),
+        (|fleet| fleet.metadata("b0").is_denied = true, "it has not read its order within 3 minutes, because", 6),
+    ];
+    for (change, why, minutes) in cases {
+        let mut fleet = silent_remote_board(270);
+        change(&mut fleet);
+        let summary = fleet.finish();
+        assert!(summary.lines[0].starts_with(&format!("b0: {why}")), "{summary:?}");
+        assert!(fleet.now < Duration::from_secs(minutes * 60), "{why}: {:?}", fleet.now);
     }
 }
 
