@@ -77,8 +77,31 @@ impl<'a> Files<'a> {
 
 /// Returns the content of an output file before it is written. `None`: it is not a short, readable, ordinary file.
 pub fn previous(path: &str) -> Option<Vec<u8>> {
-    let mut file = (!whole_file::is_special(Path::new(path))).then(|| File::open(path))?.ok()?;
-    bounded(&mut file, path, MOST).ok()
+    bounded(&mut open_ordinary(path)?, path, MOST).ok()
+}
+
+/// Returns enough of an output file to tell what it is, however long it is. `None`: it is not a readable, ordinary file.
+pub fn beginning(path: &str) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    open_ordinary(path)?.take(MOST).read_to_end(&mut bytes).ok()?;
+    Some(bytes)
+}
+
+fn open_ordinary(path: &str) -> Option<File> {
+    if whole_file::is_special(Path::new(path)) { None } else { File::open(path).ok() }
+}
+
+/// Checks that an output file can be written, before a step that cannot be undone. A missing file is created.
+///
+/// # Errors
+/// The text contains the path and the system's reason.
+pub fn check_writable(path: &str) -> Result<(), String> {
+    // The reader of a pipe would take this for the end of the output.
+    if whole_file::is_special(Path::new(path)) {
+        return Ok(());
+    }
+    let opened = open_private(OpenOptions::new().append(true).create(true), Path::new(path));
+    opened.map(drop).map_err(|error| format!("Error writing {path}: {error}"))
 }
 
 /// Writes several images like [`write_private`]. If one fails, those before it get their previous content back.

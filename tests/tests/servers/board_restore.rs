@@ -454,8 +454,13 @@ fn a_sleeping_device_keeps_all_but_its_key_in_a_rotation() -> Result<()> {
     fs::write(fleet.0.path("door.key"), printed)?;
     let mut wanted = record()?;
     refuses(fleet.device("rotate", "door"), "door is a sleeping device");
-    refuses(fleet.device("rotate", "door -out=door.key -settings=door.json"), "-settings is not for");
-    refuses(fleet.device("rotate", "door -out=cluster/management-token"), "not the key of a sleeping device");
+    refuses(fleet.device("rotate", "door -out=door.key -settings=door.json"), "-settings needs a board");
+    refuses(fleet.device("rotate", "door -out=-"), "-out=FILE");
+    refuses(fleet.device("rotate", "door -out=nowhere/door.key"), "Error writing nowhere/door.key");
+    refuses(fleet.device("rotate", "door -out=cluster/gossip-key"), "not the current key");
+    fs::write(fleet.0.path("large.snap"), [7; 100_000])?;
+    refuses(fleet.device("rotate", "door -out=large.snap"), "not the current key");
+    refuses(fleet.device("provision", "pump -out=large.snap"), "not the image of a board");
     assert_eq!(record()?, wanted);
 
     says(fleet.device("rotate", "door -out=door.key"), "The new key of door");

@@ -384,6 +384,7 @@ pub const PARTS: &[Part] = &[
             ("dig", Shows("server-1", "127.0.0.1")),
             ("dig", Shows("server-1", "80 kitchen.node.dc1.consul.")),
             ("", Instead(ONE, "cp kitchen.key old.key")),
+            ("", ShowsInstead("server-1", "lictor device rotate kitchn 2>&1 || true", "no sleeping device kitchn")),
             ("lictor device rotate", Runs(ONE)),
             (
                 "",

@@ -125,15 +125,17 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Outco
     let route = route(context, matches)?;
     let mut cable = options::cable(matches)?;
     cable.writes_firmware = intent.is_replacement() || cable.kind.firmware.is_some();
-    let access = Access::required(context, matches);
-    if intent == Intent::Rotate
-        && let Some(client) = client_of_sleeping_device(context, matches, &access, &name)
-    {
-        flags::refuse(matches, &["settings"], "is not for a sleeping device")?;
-        let Route::File(path) = route else { return Err(Error::Sleeps(name).into()) };
-        return sleeping::rotate::run(context, &client, &name, &path);
+    let access = match Access::required(context, matches) {
+        // Only a sleeping device can do without a cluster directory.
+        Err(Error::NoCluster { .. }) if intent == Intent::Rotate => {
+            let client = Client::connect(context, matches)?.with_hints();
+            return rotate_sleeping_device(context, matches, &client, &name);
+        }
+        access => access?,
+    };
+    if intent == Intent::Rotate && sleeping::records::exists(&access.client, &name) {
+        return rotate_sleeping_device(context, matches, &access.client, &name);
     }
-    let access = access?;
     let mut registry = Registry::read(&access)?;
     let board = registry.board(&name)?;
     registry.check(&board, intent)?;
@@ -173,19 +175,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Outco
     Ok(())
 }
 
-/// Returns a client if `name` is a sleeping device. That needs no cluster directory.
-fn client_of_sleeping_device(
-    context: &Context<'_>,
-    matches: &ArgMatches,
-    access: &Result<Access, Error>,
-    name: &str,
-) -> Option<Client> {
-    let client = match access {
-        Ok(access) => access.client.clone(),
-        Err(Error::NoCluster { .. }) => Client::for_cluster(context, matches).ok()?,
-        Err(_) => return None,
-    };
-    sleeping::records::exists(&client, name).then_some(client)
+fn rotate_sleeping_device(context: &mut Context<'_>, matches: &ArgMatches, client: &Client, name: &str) -> Outcome {
+    flags::refuse(matches, &["settings"], "needs a board")?;
+    sleeping::rotate::run(context, client, name, flags::value(matches, "out"))
 }
 
 fn route(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Route, Error> {

@@ -16,7 +16,7 @@ use crate::cli::{
 
 /// Refuses to overwrite anything but an image. The cluster directory has files of which there is no other copy.
 pub fn check_target(path: &str) -> Result<(), Error> {
-    match files::previous(path) {
+    match files::beginning(path) {
         Some(bytes) if !bytes.is_empty() && Settings::decode(&bytes) == Err(provision::Error::NotSettings) => {
             Err(Error::OtherFile { path: path.to_owned(), expected: "the image of a board" })
         }

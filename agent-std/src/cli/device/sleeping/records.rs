@@ -100,7 +100,11 @@ pub fn change(
     Err(format!("Error changing device {name}: another client is changing it at the same time: {last}"))
 }
 
-fn read(client: &Client, name: &str) -> Result<Known, String> {
+/// Returns what the cluster has for a device.
+///
+/// # Errors
+/// A request has failed, or the record is damaged.
+pub fn read(client: &Client, name: &str) -> Result<Known, String> {
     let failed = |error: ClientError| match error {
         ClientError::BareStatus(403) => format!(
             "Error reading device {name}: {error}. The token needs key:read for {KEYS}{name}, and node:write for {name}"
