@@ -44,6 +44,8 @@ fn a_flag_after_data_is_named_without_its_value() {
     let wanted = "-token was taken as an argument. `kv put` needs its flags before all arguments";
     assert_eq!(hint(&["kv", "put", "a", "b", "--token=secret"], &[]), wanted);
     assert!(!at_terminal(Product::Lictor, &["kv", "put", "a", "b", "-5"], &[]).err.contains("Hint: "));
+    let no_agent = [("CONSUL_HTTP_ADDR", "127.0.0.1:1")];
+    assert!(hint(&["lock", "job", "tail", "-n", "5"], &no_agent).starts_with("is an agent running"));
 }
 
 #[test]
