@@ -53,12 +53,9 @@ if wait $job; then echo 'it has succeeded'; exit 1; fi
 kill $receiver
 says 'Interrupted.'
 says 'Nothing was changed.'"#;
-/// Leaves the board `late` as `device remove` does if it is killed before it stops the emulator.
-const BEGIN_TO_REMOVE_LATE: &str = r#"set -e
-record=$OWN/cluster/boards.d/late/board.json
-sed -i 's/"in-service"/"removed"/' $record
-secret=$(sed -n 's/^  "token": "\(.*\)",$/\1/p' $record)
-lictor acl token delete -id=$(lictor acl token read -self -token=$secret | sed -n 's/^AccessorID: *//p')"#;
+/// Removes the board `late` as the web UI does.
+const REMOVE_LATE: &str = r#"curl -sSf -X PUT -H "X-Consul-Token: $(cat $OWN/cluster/management-token)" \
+    http://127.0.0.1:8500/v1/operator/board/remove/late"#;
 /// Replaces the management token and the gossip key.
 const CHANGE_SECRETS: &str = r#"set -e
 cat $OWN/cluster/management-token > old-token
@@ -346,8 +343,11 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         run("! lictor history late | grep replaced"),
         run("lictor device remove oven && lictor device restore -force oven"),
         ShowsInstead("server-1", "! lictor members | grep oven && lictor device list", "oven"),
-        run(BEGIN_TO_REMOVE_LATE),
-        run("lictor device restore | grep 'Removed late again' && lictor device stop late | grep 'was already off'"),
+        run(REMOVE_LATE),
+        run("lictor device restore -dry-run | grep 'Would stop the emulator of late'"),
+        run(
+            "lictor device restore | grep 'Stopped the emulator of late' && lictor device stop late | grep 'was already off'",
+        ),
         ShowsInstead("server-1", "! lictor catalog nodes | grep late && lictor catalog nodes", "pump"),
     ]);
 }

@@ -124,16 +124,24 @@ impl Restore {
         }
         let valid = board.valid_tokens().count();
         let has_revoked = valid < board.tokens.len();
+        let is_removed = board.record.state == State::Removed && valid == 0;
         // A removal deletes the policy last.
-        let has_remnants = board.record.state == State::Removed && valid == 0 && board.policy.is_some();
+        let has_remnants = is_removed && board.policy.is_some();
         if !self.is_dry && !board.record.revoked.is_empty() {
             registry.save_followed(board)?;
         }
-        if !self.is_dry && has_remnants {
-            // Its node would return while it gossips.
-            if let Some(directory) = &registry.access.directory {
-                Emulator::new(directory, &name).stop()?;
+        // The web UI cannot stop an emulator, whose node returns while it gossips.
+        let emulator = registry.access.directory.as_deref().map(|directory| Emulator::new(directory, &name));
+        let running = emulator.filter(|emulator| is_removed && emulator.is_running());
+        if let Some(emulator) = &running {
+            if !self.is_dry {
+                emulator.stop()?;
             }
+            let done = self.verb("Stopped", "Would stop");
+            context
+                .say(&format!("{done} the emulator of {name}. If you admit it again, `device start {name}` starts it"));
+        }
+        if !self.is_dry && (has_remnants || running.is_some()) {
             registry.delete_node(&name)?;
             registry.delete_policy(board)?;
         }
