@@ -91,7 +91,7 @@ fn open_ordinary(path: &str) -> Option<File> {
     if whole_file::is_special(Path::new(path)) { None } else { File::open(path).ok() }
 }
 
-/// Checks that an output file can be written, before a step that cannot be undone. A missing file is created.
+/// Checks that an output file can be written, before a step that cannot be undone.
 ///
 /// # Errors
 /// The text contains the path and the system's reason.
@@ -100,8 +100,10 @@ pub fn check_writable(path: &str) -> Result<(), String> {
     if whole_file::is_special(Path::new(path)) {
         return Ok(());
     }
-    let opened = open_private(OpenOptions::new().append(true).create(true), Path::new(path));
-    opened.map(drop).map_err(|error| format!("Error writing {path}: {error}"))
+    let failed = |error| format!("Error writing {path}: {error}");
+    let existed = Path::new(path).symlink_metadata().is_ok();
+    open_private(OpenOptions::new().append(true).create(true), Path::new(path)).map_err(failed)?;
+    if existed { Ok(()) } else { std::fs::remove_file(path).map_err(failed) }
 }
 
 /// Writes several images like [`write_private`]. If one fails, those before it get their previous content back.

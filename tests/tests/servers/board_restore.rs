@@ -457,12 +457,20 @@ fn a_sleeping_device_keeps_all_but_its_key_in_a_rotation() -> Result<()> {
     refuses(fleet.device("rotate", "door -out=door.key -settings=door.json"), "-settings needs a board");
     refuses(fleet.device("rotate", "door -out=-"), "-out=FILE");
     refuses(fleet.device("rotate", "door -out=nowhere/door.key"), "Error writing nowhere/door.key");
-    refuses(fleet.device("rotate", "door -out=cluster/gossip-key"), "not the current key");
+    refuses(fleet.device("rotate", "door -out=cluster/gossip-key"), "not a key file");
     fs::write(fleet.0.path("large.snap"), [7; 100_000])?;
-    refuses(fleet.device("rotate", "door -out=large.snap"), "not the current key");
+    refuses(fleet.device("rotate", "door -out=large.snap"), "not a key file");
     refuses(fleet.device("provision", "pump -out=large.snap"), "not the image of a board");
+    refuses(fleet.0.manage(&["device", "add", "door", "-out=large.snap"]), "not a key file");
+    refuses(fleet.0.manage(&["device", "add", "gate", "-out=cluster/gossip-key"]), "not a key file");
+    refuses(fleet.device("rotate", "gate -out=gate.key"), "There is no board gate");
+    fleet.0.request("PUT", "/v1/kv/lictor/devices/gate", "{")?;
+    refuses(fleet.device("rotate", "gate -out=gate.key"), "Error in lictor/devices/gate");
     assert_eq!(record()?, wanted);
 
+    assert_eq!(fleet.0.manage(&["device", "add", "lamp", "-out=/dev/null"])?, "");
+    fleet.0.manage(&["device", "add", "lamp", "-out=next.key"])?;
+    fleet.0.manage(&["device", "add", "fan", "-out=next.key"])?;
     says(fleet.device("rotate", "door -out=door.key"), "The new key of door");
     let key = STANDARD.encode(fs::read(fleet.0.path("door.key"))?);
     assert_ne!(wanted["key"], key);

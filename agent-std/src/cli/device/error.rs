@@ -79,8 +79,6 @@ pub enum Error {
          settings, and locks the device out until it has that"
     )]
     Sleeps(String),
-    #[error("There is no sleeping device {0}. A board needs the cluster directory of `setup`, or -cluster=DIRECTORY")]
-    NoDevice(String),
     #[error("-key is not a private key of {0}. `device show {0}` lists the public halves of its update keys")]
     OtherUpdateKey(String),
     #[error("The token of {0} was given other policies by hand: add the rule to one of those")]
@@ -109,7 +107,7 @@ pub enum Error {
          run `device restore -force {path}`. Otherwise, delete the image"
     )]
     DoubtfulImage { name: String, path: String, why: &'static str },
-    #[error("-out names {path}, which is not {expected}: choose another file, or delete it")]
+    #[error("-out names {path}, which is not {expected}: choose another file")]
     OtherFile { path: String, expected: &'static str },
     #[error("Error in {origin}: {why}")]
     Invalid { origin: String, why: String },

@@ -127,17 +127,23 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Outco
     cable.writes_firmware = intent.is_replacement() || cable.kind.firmware.is_some();
     let access = match Access::required(context, matches) {
         // Only a sleeping device can do without a cluster directory.
-        Err(Error::NoCluster { .. }) if intent == Intent::Rotate => {
+        Err(no_cluster @ Error::NoCluster { .. }) if intent == Intent::Rotate => {
             let client = Client::connect(context, matches)?.with_hints();
-            return rotate_sleeping_device(context, matches, &client, &name);
+            let why = match sleeping::records::exists(&client, &name) {
+                Ok(true) => return rotate_sleeping_device(context, matches, &client, &name),
+                Ok(false) => format!("There is no sleeping device {name}"),
+                Err(why) => why,
+            };
+            return Err(format!("{why}\nA board needs its cluster directory. {no_cluster}").into());
         }
         access => access?,
     };
-    if intent == Intent::Rotate && sleeping::records::exists(&access.client, &name) {
-        return rotate_sleeping_device(context, matches, &access.client, &name);
-    }
     let mut registry = Registry::read(&access)?;
     let board = registry.board(&name)?;
+    let is_board = board.record.is_admitted() || !board.tokens.is_empty();
+    if intent == Intent::Rotate && !is_board && sleeping::records::exists(&access.client, &name)? {
+        return rotate_sleeping_device(context, matches, &access.client, &name);
+    }
     registry.check(&board, intent)?;
     let mut edit = match intent {
         Intent::Rotate => Edit::default(),
@@ -177,7 +183,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Outco
 
 fn rotate_sleeping_device(context: &mut Context<'_>, matches: &ArgMatches, client: &Client, name: &str) -> Outcome {
     flags::refuse(matches, &["settings"], "needs a board")?;
-    sleeping::rotate::run(context, client, name, flags::value(matches, "out"))
+    match flags::value(matches, "out") {
+        None | Some("" | "-") => Err(Error::Sleeps(name.to_owned()).into()),
+        Some(out) => sleeping::rotate::run(context, client, name, out),
+    }
 }
 
 fn route(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Route, Error> {

@@ -7,12 +7,15 @@ use agent_devices::{Record, SERVICE, Service};
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
-use super::records::{self, Known};
+use super::{
+    key_file,
+    records::{self, Known},
+};
 use crate::cli::{
     CommandKind, Spec,
     client::Client,
     context::{Context, Outcome},
-    files, flags,
+    flags,
 };
 
 pub(crate) const SPEC: Spec = Spec {
@@ -63,10 +66,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut record = Record { key: new_key, services, settings, site: String::new() };
     record.check().map_err(|why| format!("Error in the options: {why}"))?;
     let (replaces_key, client) = (flags::is_on(matches, "new-key"), Client::connect(context, matches)?);
+    let out = flags::value(matches, "out");
     let mut is_new = true;
     records::change(&client, &name, |known| {
         if known.is_foreign() {
             return Err(format!("{name} is the name of another node: choose another one"));
+        }
+        if let Some(out) = out {
+            let current = known.record.as_ref().map(|(_, before)| &before.key);
+            key_file::check(out, current).map_err(|error| error.to_string())?;
         }
         is_new = known.record.is_none();
         record.key = known.record.as_ref().filter(|_| !replaces_key).map_or(new_key, |(_, before)| before.key);
@@ -80,14 +88,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context
             .hint("this is a sleeping device. For a board with Lictor's firmware, remove it, and run `device setup`");
     }
-    let Some(out) = flags::value(matches, "out") else {
+    let Some(out) = out else {
         context.say(&serde_json::to_value(ByteString(record.key.to_vec())).map_or(String::new(), text));
         return Ok(());
     };
-    files::write_private(out, &record.key)
-        .map_err(|why| format!("{why}. The device was added: repeat the command to get its key"))?;
     let done = if is_new { "Added" } else { "Changed" };
-    context.say(&format!("{done} device: {name}. Its key is in {out}"));
+    key_file::write(context, out, &record.key, &format!("{done} device: {name}. Its key is in {out}"))
+        .map_err(|why| format!("{why}. The device was added: repeat the command to get its key"))?;
     Ok(())
 }
 

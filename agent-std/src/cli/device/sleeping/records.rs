@@ -57,9 +57,12 @@ pub fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
-/// Whether a sleeping device with this name was added, and the client may read its record.
-pub fn exists(client: &Client, name: &str) -> bool {
-    is_name(name) && read(client, name).is_ok_and(|known| known.record.is_some() && !known.is_foreign())
+/// Whether a sleeping device with this name was added.
+///
+/// # Errors
+/// A request has failed, or the record is damaged.
+pub fn exists(client: &Client, name: &str) -> Result<bool, String> {
+    Ok(is_name(name) && read(client, name)?.record.is_some())
 }
 
 /// Returns a random key.
@@ -100,11 +103,7 @@ pub fn change(
     Err(format!("Error changing device {name}: another client is changing it at the same time: {last}"))
 }
 
-/// Returns what the cluster has for a device.
-///
-/// # Errors
-/// A request has failed, or the record is damaged.
-pub fn read(client: &Client, name: &str) -> Result<Known, String> {
+fn read(client: &Client, name: &str) -> Result<Known, String> {
     let failed = |error: ClientError| match error {
         ClientError::BareStatus(403) => format!(
             "Error reading device {name}: {error}. The token needs key:read for {KEYS}{name}, and node:write for {name}"

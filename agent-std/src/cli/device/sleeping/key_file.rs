@@ -1,0 +1,33 @@
+//! The file to which `device add` and `device rotate` write a device's key.
+
+use std::path::Path;
+
+use agent_base::whole_file;
+use agent_embedded::sleeping::Key;
+
+use super::report;
+use crate::cli::{context::Context, device::error::Error, files};
+
+/// Refuses a file that cannot be written, or that has something else than a device's key. As text, only the `current`
+/// key counts, because a gossip key looks the same.
+pub fn check(path: &str, current: Option<&Key>) -> Result<(), Error> {
+    let bytes = files::beginning(path).unwrap_or_default();
+    let is_binary_key = bytes.len() == size_of::<Key>() && !bytes.is_ascii();
+    let is_current_key = current.is_some_and(|current| report::key(path, &bytes) == Ok(*current));
+    if !bytes.is_empty() && !is_binary_key && !is_current_key {
+        return Err(Error::OtherFile { path: path.to_owned(), expected: "a key file of a sleeping device" });
+    }
+    Ok(files::check_writable(path)?)
+}
+
+/// Writes the key, and prints the message `done`.
+pub fn write(context: &mut Context<'_>, path: &str, key: &Key, done: &str) -> Result<(), String> {
+    files::write_private(path, key)?;
+    // On `/dev/stdout`, the message would follow the key, or overwrite it.
+    if whole_file::is_special(Path::new(path)) {
+        context.complain(done);
+    } else {
+        context.say(done);
+    }
+    Ok(())
+}
