@@ -171,7 +171,7 @@ impl Trial {
                 false => Verdict::Wait("no answer before it has read its order: waiting up to 3 minutes"),
             };
         }
-        match self.absent > ROLLBACK {
+        match self.unread + self.absent > ROLLBACK {
             true => Verdict::Failed("it has not come back: if it is not switched off, check it on site".to_owned()),
             false => Verdict::Wait(AWAY),
         }
@@ -283,6 +283,7 @@ impl Trial {
                 return Verdict::Again("its power has failed on trial");
             }
             _ if self.is_excused && !is_last => return Verdict::Again("its trial has ended without a confirmation"),
+            _ if self.has_timed_out && self.furthest == Progress::Trial => "it did not answer for most of its trial",
             _ if self.has_timed_out => "it has not joined on trial",
             Some(Reset::Watchdog) => "it hung on trial, and its watchdog has reset it",
             Some(Reset::Software) if self.is_confirmed => "it has crashed or restarted at the end of its trial",

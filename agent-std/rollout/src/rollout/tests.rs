@@ -249,7 +249,16 @@ fn a_remote_board_that_stays_silent_with_new_settings_fails_with_the_cause() {
         fleet.metadata("b0").reset = Some(Reset::Software);
         fleet.says("b0", 16, Status::SettingsRolledBack);
     };
-    let cases: [(Change, &str, u64); 3] = [
+    let joins_late: Change = |fleet| {
+        (0..160).for_each(|_| fleet.step());
+        fleet.metadata("b0").attempt = Some(fleet.baselines["b0"].attempt);
+        fleet.says("b0", 16, Status::SettingsTrial);
+        fleet.step();
+        fleet.says("b0", 16, Status::SettingsRolledBack);
+    };
+    let cases: [(Change, &str, u64); 5] = [
+        (joins_late, "it did not answer for most of its trial", 12),
+        (|fleet| fleet.board("b0").is_member = false, "it has not come back", 14),
         (rolls_back, "it has not joined on trial", 12),
         (|_| {}, "it has not answered its order within 13 minutes", 15),
         (|fleet| fleet.metadata("b0").is_denied = true, "it has not read its order within 3 minutes, because", 6),
