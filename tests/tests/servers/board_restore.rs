@@ -468,7 +468,6 @@ fn a_sleeping_device_keeps_all_but_its_key_in_a_rotation() -> Result<()> {
     refuses(fleet.device("rotate", "gate -out=gate.key"), "Error in lictor/devices/gate");
     assert_eq!(record()?, wanted);
 
-    assert_eq!(fleet.0.manage(&["device", "add", "lamp", "-out=/dev/null"])?, "");
     fleet.0.manage(&["device", "add", "lamp", "-out=next.key"])?;
     fleet.0.manage(&["device", "add", "fan", "-out=next.key"])?;
     says(fleet.device("rotate", "door -out=door.key"), "The new key of door");

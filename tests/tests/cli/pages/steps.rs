@@ -385,6 +385,7 @@ pub const PARTS: &[Part] = &[
             ("dig", Shows("server-1", "80 kitchen.node.dc1.consul.")),
             ("", Instead(ONE, "cp kitchen.key old.key")),
             ("", ShowsInstead("server-1", "lictor device rotate kitchn 2>&1 || true", "no sleeping device kitchn")),
+            ("", Instead(ONE, "test $(lictor device rotate kitchen -out=/dev/stdout | wc -c) = 32")),
             ("lictor device rotate", Runs(ONE)),
             (
                 "",

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use agent_base::whole_file;
+use agent_base::os::is_standard_output;
 use agent_embedded::sleeping::Key;
 
 use super::report;
@@ -24,7 +24,7 @@ pub fn check(path: &str, current: Option<&Key>) -> Result<(), Error> {
 pub fn write(context: &mut Context<'_>, path: &str, key: &Key, done: &str) -> Result<(), String> {
     files::write_private(path, key)?;
     // On `/dev/stdout`, the message would follow the key, or overwrite it.
-    if whole_file::is_special(Path::new(path)) {
+    if is_standard_output(Path::new(path)) {
         context.complain(done);
     } else {
         context.say(done);
