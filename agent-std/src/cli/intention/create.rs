@@ -120,12 +120,6 @@ fn write(context: &mut Context<'_>, client: &Client, intention: &Intention, repl
 }
 
 fn from_names(args: &[String], action: &str, meta: Vec<(String, String)>) -> Result<Intention, String> {
-    if let Some(flag) = args
-        .iter()
-        .find(|arg| matches!(arg.trim_start_matches('-'), "allow" | "deny" | "replace") && arg.starts_with('-'))
-    {
-        return Err(format!("{flag} must come before the source and the destination"));
-    }
     let [source, destination] = args else {
         return Err("Must specify two arguments: source and destination".to_owned());
     };

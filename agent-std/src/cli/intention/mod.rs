@@ -140,7 +140,7 @@ mod tests {
     fn wrong_arguments_have_consuls_texts_and_codes() {
         for (line, code, text) in [
             ("create a", 1, "Error: Must specify two arguments: source and destination"),
-            ("create a b -deny", 1, "Error: -deny must come before the source and the destination"),
+            ("create a -deny", 1, "Error: Must specify two arguments: source and destination"),
             ("create -allow -deny a b", 1, "Only one of -allow or -deny may be specified."),
             ("create a/b/c d", 1, "Error: Invalid intention source: target can contain at most one '/'"),
             ("create a b/c/d", 1, "Error: Invalid intention destination: target can contain at most one '/'"),
