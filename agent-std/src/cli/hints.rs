@@ -96,7 +96,7 @@ pub fn unknown_flag(command: &Command, flag: &str) -> Option<String> {
 }
 
 /// Returns a hint if one of the arguments is a flag of a command that takes data. It does not show the flag's value.
-fn late_flag(spec: &Spec, matches: &ArgMatches) -> Option<String> {
+pub fn late_flag(spec: &Spec, matches: &ArgMatches) -> Option<String> {
     if !TAKE_DATA.contains(&spec.path) {
         return None;
     }
@@ -110,9 +110,9 @@ fn late_flag(spec: &Spec, matches: &ArgMatches) -> Option<String> {
 }
 
 /// Returns a hint for a command that has failed.
-pub fn after(context: &Context<'_>, spec: &Spec, matches: &ArgMatches, failure: &Failure) -> Option<String> {
+pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<String> {
     if let Failure::Text(text) | Failure::Usage(text) = failure {
-        if let Some(hint) = late_flag(spec, matches).or_else(|| unknown_keys(text)) {
+        if let Some(hint) = unknown_keys(text) {
             return Some(hint);
         }
         if spec.path == "agent" && ErrorKind::of(text) == ErrorKind::NoDataDir {
