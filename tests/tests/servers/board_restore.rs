@@ -470,11 +470,13 @@ fn a_sleeping_device_keeps_all_but_its_key_in_a_rotation() -> Result<()> {
 
     fleet.0.manage(&["device", "add", "lamp", "-out=next.key"])?;
     fleet.0.manage(&["device", "add", "fan", "-out=next.key"])?;
+    fleet.snapshot("save")?;
     says(fleet.device("rotate", "door -out=door.key"), "The new key of door");
     let key = STANDARD.encode(fs::read(fleet.0.path("door.key"))?);
     assert_ne!(wanted["key"], key);
     wanted["key"] = key.into();
     assert_eq!(record()?, wanted);
+    says(fleet.0.manage(&["snapshot", "restore", "old.snap"]), "refuse their newer one: door. ");
     Ok(())
 }
 
