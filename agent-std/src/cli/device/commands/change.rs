@@ -71,7 +71,7 @@ pub(crate) const ROTATE: Spec = Spec {
             Both tokens hold until the board runs with the new one, so you can repeat an interrupted command.\n\n\
             Whoever uses the old token meanwhile can read the new one. If the board was stolen, use `{cmd} device \
             remove`.\n\n\
-            A sleeping device gets a new key, which goes to the file of -out. Its old key stops working at once.\n\n\
+            A sleeping device gets a new key, which goes to the file of -out. Its old key stops working within a second.\n\n\
             $ {cmd} device rotate pump -key=release.key\n\
             $ {cmd} device rotate kitchen -out=kitchen.key",
     kind: CommandKind::Leaf {
