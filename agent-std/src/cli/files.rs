@@ -136,7 +136,9 @@ pub fn write_all_private<'a>(images: impl IntoIterator<Item = (&'a str, &'a [u8]
 pub fn write_private(path: &str, bytes: &[u8]) -> Result<(), String> {
     let mut options = OpenOptions::new();
     let path = Path::new(path);
-    let file = open_private(options.write(true).create(true).truncate(true), path);
+    // With `/dev/stdout >> log`, the shell has opened the file, and has decided whether its content stays.
+    let is_redirected = whole_file::is_special(path) && path.is_file();
+    let file = open_private(options.write(true).create(true).append(is_redirected).truncate(!is_redirected), path);
     let written = file.and_then(|mut file| {
         // An existing file may be readable by all users. Terminals and pipes, such as `/dev/stdout`, keep their mode.
         if !file.metadata()?.is_file() {

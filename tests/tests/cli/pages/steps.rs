@@ -385,7 +385,13 @@ pub const PARTS: &[Part] = &[
             ("dig", Shows("server-1", "80 kitchen.node.dc1.consul.")),
             ("", Instead(ONE, "cp kitchen.key old.key")),
             ("", ShowsInstead("server-1", "lictor device rotate kitchn 2>&1 || true", "no sleeping device kitchn")),
-            ("", Instead(ONE, "test $(lictor device rotate kitchen -out=/dev/stdout | wc -c) = 32")),
+            (
+                "",
+                Instead(
+                    ONE,
+                    "echo x > keys && lictor device rotate kitchen -out=/dev/stdout >> keys 2>&1 && test $(wc -c < keys) = 34",
+                ),
+            ),
             ("lictor device rotate", Runs(ONE)),
             (
                 "",

@@ -8,8 +8,8 @@ use agent_embedded::sleeping::Key;
 use super::report;
 use crate::cli::{context::Context, device::error::Error, files};
 
-/// Refuses a file that cannot be written, or that has something else than a device's key. As text, only the `current`
-/// key counts, because a gossip key looks the same.
+/// Refuses a file that cannot be written, or that contains anything other than a device's key. As text, only the
+/// `current` key counts, because a gossip key looks the same.
 pub fn check(path: &str, current: Option<&Key>) -> Result<(), Error> {
     let bytes = files::beginning(path).unwrap_or_default();
     let is_binary_key = bytes.len() == size_of::<Key>() && !bytes.is_ascii();
@@ -24,9 +24,7 @@ pub fn check(path: &str, current: Option<&Key>) -> Result<(), Error> {
 pub fn write(context: &mut Context<'_>, path: &str, key: &Key, done: &str) -> Result<(), String> {
     files::write_private(path, key)?;
     // On `/dev/stdout`, the message would follow the key, or overwrite it.
-    if is_standard_output(Path::new(path)) {
-        context.complain(done);
-    } else {
+    if !is_standard_output(Path::new(path)) {
         context.say(done);
     }
     Ok(())
