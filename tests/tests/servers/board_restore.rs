@@ -463,6 +463,7 @@ fn a_sleeping_device_keeps_all_but_its_key_in_a_rotation() -> Result<()> {
     refuses(fleet.device("provision", "pump -out=large.snap"), "not the image of a board");
     refuses(fleet.0.manage(&["device", "add", "door", "-out=large.snap"]), "not a key file");
     refuses(fleet.0.manage(&["device", "add", "gate", "-out=cluster/gossip-key"]), "not a key file");
+    refuses(fleet.0.manage(&["device", "add", "gate", "-out=-"]), "such as /dev/stdout");
     refuses(fleet.device("rotate", "gate -out=gate.key"), "There is no board gate");
     fleet.0.request("PUT", "/v1/kv/lictor/devices/gate", "{")?;
     refuses(fleet.device("rotate", "gate -out=gate.key"), "Error in lictor/devices/gate");
@@ -476,7 +477,15 @@ fn a_sleeping_device_keeps_all_but_its_key_in_a_rotation() -> Result<()> {
     assert_ne!(wanted["key"], key);
     wanted["key"] = key.into();
     assert_eq!(record()?, wanted);
-    says(fleet.0.manage(&["snapshot", "restore", "old.snap"]), "refuse their newer one: door. ");
+
+    fleet.0.manage(&["device", "remove", "lamp"])?;
+    fleet.0.manage(&["device", "add", "bell"])?;
+    let restored = fleet.0.manage(&["snapshot", "restore", "old.snap"])?;
+    for warning in ["refuse their newer one: door. ", "did not have: lamp. ", "the snapshot lacks them: bell. "] {
+        assert!(restored.contains(warning), "{restored}");
+    }
+    let restored = fleet.0.manage(&["snapshot", "restore", "old.snap"])?;
+    assert!(!restored.contains("sleeping"), "{restored}");
     Ok(())
 }
 

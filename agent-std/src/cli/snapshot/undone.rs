@@ -1,0 +1,76 @@
+//! The changes to watched hosts and sleeping devices that a restore undoes. Only the servers have a copy of those.
+
+use std::collections::BTreeMap;
+
+use agent_base::{model::DirEntry, text::one_line, watched};
+use agent_devices::{KEYS, Record};
+use agent_embedded::sleeping::Key;
+use agent_store::state::State;
+
+use crate::cli::client::{Client, ClientError};
+
+/// Compares `snapshot` with the servers before the restore, and returns the warnings to print after it.
+pub fn warnings(snapshot: &State, client: &Client) -> Vec<String> {
+    let compared = [("watched hosts", of_hosts(snapshot, client)), ("sleeping devices", of_devices(snapshot, client))];
+    let mut all = Vec::new();
+    for (subject, result) in compared {
+        match result {
+            Ok(warnings) => all.extend(warnings),
+            Err(error) => all.push(format!(
+                "Warning: the {subject} could not be read before the restore, so changes since the snapshot may be \
+                 undone: {error}"
+            )),
+        }
+    }
+    all
+}
+
+fn of_hosts(snapshot: &State, client: &Client) -> Result<Vec<String>, ClientError> {
+    let mark = format!("{}:{}", watched::MARK, watched::MARKED);
+    let nodes: Vec<serde_json::Value> = client.list("/v1/catalog/nodes", &[("node-meta", &mark)])?;
+    let is_kept = |name: &str| snapshot.node(name).is_some_and(|entry| watched::is_marked(entry.node.meta.as_ref()));
+    let dropped = nodes.iter().filter_map(|node| node["Node"].as_str()).filter(|name| !is_kept(name));
+    let warning = warning(
+        "the servers no longer watch these hosts, because the snapshot lacks them",
+        dropped,
+        "Add them again with `lictor services register`.",
+    );
+    Ok(warning.into_iter().collect())
+}
+
+fn of_devices(snapshot: &State, client: &Client) -> Result<Vec<String>, ClientError> {
+    let entries: Vec<DirEntry> = client.find(&format!("/v1/kv/{KEYS}"), &[("recurse", "")])?.unwrap_or_default();
+    let current = device_keys(&entries);
+    let saved = device_keys(snapshot.keys_below(KEYS).map(AsRef::as_ref));
+    let dropped = warning(
+        "gateways refuse these sleeping devices, because the snapshot lacks them",
+        current.keys().copied().filter(|name| !saved.contains_key(name)),
+        "Add them again with `lictor device add`, and give them their new keys.",
+    );
+    let rekeyed = warning(
+        "these sleeping devices have the snapshot's key again, and gateways refuse their newer one",
+        current.keys().copied().filter(|name| saved.get(name).is_some_and(|key| *key != current[name])),
+        "Give them a new one with `lictor device rotate`.",
+    );
+    let returned = warning(
+        "the snapshot admits these sleeping devices, which the servers did not have",
+        saved.keys().copied().filter(|name| !current.contains_key(name)),
+        "If you had removed one, repeat `lictor device remove`.",
+    );
+    Ok([dropped, rekeyed, returned].into_iter().flatten().collect())
+}
+
+/// Returns the keys of devices by their names. A record that cannot be parsed admits no device, so it is skipped.
+fn device_keys<'a>(entries: impl IntoIterator<Item = &'a DirEntry>) -> BTreeMap<&'a str, Key> {
+    let device = |entry: &'a DirEntry| {
+        let record = Record::parse(&entry.value.as_ref()?.0).ok()?;
+        Some((entry.key.strip_prefix(KEYS)?, record.key))
+    };
+    entries.into_iter().filter_map(device).collect()
+}
+
+/// Returns a warning about `names`, if there are any.
+fn warning<'a>(problem: &str, names: impl Iterator<Item = &'a str>, advice: &str) -> Option<String> {
+    let names: Vec<&str> = names.collect();
+    (!names.is_empty()).then(|| format!("Warning: {problem}: {}. {advice}", one_line(&names.join(", "))))
+}
