@@ -167,7 +167,10 @@ fn a_uf2_file_only_has_the_last_sector() -> Result<()> {
         board.refuses(&format!("-chip=rp2040 -uf2=out -address={address}"), "only takes the last sector")?;
     }
     assert!(!board.folder.path().join("out").exists());
-    board.device("flash -settings=page -chip=rp2040 -uf2=out -address=0x101ff000")?;
+    board.refuses("-chip=rp2040 -uf2=page -address=0x101ff000", "is not a UF2 file")?;
+    for _ in 0..2 {
+        board.device("flash -settings=page -chip=rp2040 -uf2=out -address=0x101ff000")?;
+    }
     let file = fs::read(board.folder.path().join("out"))?;
     assert_eq!(file.len(), 16 * 512);
     assert_eq!(file[12..16], 0x101f_f000_u32.to_le_bytes());

@@ -107,8 +107,10 @@ pub enum Error {
          run `device restore -force {path}`. Otherwise, delete the image"
     )]
     DoubtfulImage { name: String, path: String, why: &'static str },
-    #[error("-out names {path}, which is not {expected}: choose another file")]
+    #[error("{path} would be overwritten, but is not {expected}: choose another file")]
     OtherFile { path: String, expected: &'static str },
+    #[error("\"-\" is not a file to write to: name one, such as /dev/stdout")]
+    DashAsOutput,
     #[error("Error in {origin}: {why}")]
     Invalid { origin: String, why: String },
     #[error("Error {doing} {}: {}", path.display(), io_error_text(source))]

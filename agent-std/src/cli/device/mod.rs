@@ -13,6 +13,7 @@ pub(super) mod error;
 pub(super) mod image;
 pub(super) mod inspect;
 pub(super) mod ota;
+mod output_file;
 pub(super) mod record;
 pub(super) mod sleeping;
 

@@ -22,7 +22,7 @@ use super::{
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Outcome, single},
-    device::{error::Error, image::settings},
+    device::{error::Error, image::settings, output_file},
     files::{self, Files},
     flags,
 };
@@ -324,7 +324,7 @@ fn network_warning(network: Network, image: &[u8]) -> Option<&'static str> {
 }
 
 fn write_uf2(context: &mut Context<'_>, request: &Request<'_>, out: &str, bytes: &[u8]) -> Result<(), Error> {
-    crate::cli::device::ota::key::check_replaceable(out)?;
+    output_file::check(out, "a UF2 file", uf2::is_uf2)?;
     if request.is_printed {
         context.say(&format!("Would write {} bytes to {out}", bytes.len()));
         return Ok(());

@@ -9,6 +9,8 @@ use object::{
     read::elf::{ElfFile, ProgramHeader},
 };
 
+/// The first word of each block.
+const MAGIC: u32 = 0x0a32_4655;
 /// Addresses at which the processor sees the flash.
 pub const FLASH: std::ops::Range<usize> = 0x1000_0000..0x1100_0000;
 /// Size of a flash sector in bytes. The boot loader erases whole sectors, and counts blocks to find where the next one
@@ -58,6 +60,11 @@ fn place(sectors: &mut BTreeMap<usize, Vec<u8>>, start: usize, bytes: &[u8]) -> 
     Ok(())
 }
 
+/// Whether `bytes` begin like a UF2 file.
+pub fn is_uf2(bytes: &[u8]) -> bool {
+    bytes.starts_with(&MAGIC.to_le_bytes())
+}
+
 /// Encodes the sectors as blocks of the format (github.com/microsoft/uf2).
 fn blocks(sectors: &BTreeMap<usize, Vec<u8>>) -> Vec<u8> {
     let count = (sectors.len() * SECTOR / PAGE) as u32;
@@ -66,7 +73,7 @@ fn blocks(sectors: &BTreeMap<usize, Vec<u8>>) -> Vec<u8> {
     for (number, (at, page)) in pages.enumerate() {
         // The fields are two magic numbers, the flag for a family ID, the address, the length, the number of this
         // block, the count of all blocks, and the family ID of the RP2040.
-        let head = [0x0a32_4655, 0x9e5d_5157, 0x2000, at as u32, PAGE as u32, number as u32, count, 0xe48b_ff56];
+        let head = [MAGIC, 0x9e5d_5157, 0x2000, at as u32, PAGE as u32, number as u32, count, 0xe48b_ff56];
         let end = file.len() + BLOCK;
         file.extend(head.iter().flat_map(|word| word.to_le_bytes()));
         file.extend_from_slice(page);

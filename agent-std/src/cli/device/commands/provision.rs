@@ -22,7 +22,6 @@ use crate::cli::{
             dialog,
             settings::{self, Input},
         },
-        ota::key,
         record::{
             Record, State,
             access::Access,
@@ -177,8 +176,8 @@ fn target(context: &mut Context<'_>, matches: &ArgMatches, source: &Source<'_>) 
 }
 
 fn without_records(context: &mut Context<'_>, rows: &[Row], target: &Target) -> Result<(), Error> {
-    if let Target::File(path) = target {
-        key::check_no_key(path)?;
+    for path in rows.iter().filter_map(|row| target.path(row)) {
+        output::check_target(&path)?;
     }
     if rows.iter().any(|row| row.site.is_some()) {
         context.complain(

@@ -2,13 +2,14 @@
 
 use std::net::SocketAddrV4;
 
-use agent_embedded::credentials::{Credentials, MAX_CREDENTIALS};
+use agent_embedded::credentials::{Credentials, Error, MAX_CREDENTIALS};
 use clap::ArgMatches;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Failure, Outcome, none},
+    device::output_file,
     files::{self, Files},
     flags,
 };
@@ -77,6 +78,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     };
     let mut page = vec![0; MAX_CREDENTIALS];
     let len = credentials.encode(&mut page).map_err(|error| error.to_string())?;
+    output_file::check(out, "an image of credentials", |bytes| Credentials::decode(bytes) != Err(Error::Absent))?;
     files::write_private(out, &page[..len])?;
     context.say(&format!("Wrote credentials of {len} bytes to {out}"));
     Ok(())
@@ -139,6 +141,12 @@ mod tests {
         assert_eq!((read.server_name, read.time_server), ("server.dc1.consul", ([10, 0, 0, 1], 123)));
         let ran = run_with(Product::Lictor, &["device", "show", &path("out")], &[], "");
         assert!(ran.out.contains("server.dc1.consul") && !ran.out.contains("hidden"), "{ran:?}");
+
+        let again = || run_with(Product::Lictor, &args, &[], &pem("EC PRIVATE KEY", &key));
+        assert_eq!(again().code, 0);
+        std::fs::copy(path("cert"), path("out")).unwrap();
+        assert!(again().err.contains("is not an image of credentials"));
+        assert_eq!(std::fs::read(path("out")).unwrap(), std::fs::read(path("cert")).unwrap());
     }
 
     #[test]

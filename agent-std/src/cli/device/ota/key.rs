@@ -3,7 +3,6 @@
 use std::{fs::OpenOptions, io::Write as _, path::Path};
 
 use agent_base::os::open_private;
-use agent_embedded::provision::Settings;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ArgMatches;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
@@ -11,7 +10,7 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Failure, Outcome, none},
-    files::{self, Files},
+    files::Files,
     flags,
 };
 
@@ -79,28 +78,6 @@ pub(crate) fn public(text: &str, files: &mut Files<'_>) -> Result<[u8; 32], Stri
         ));
     }
     Ok(*read(text, files)?.public_key().as_ref().first_chunk().expect("such a key has 32 bytes"))
-}
-
-/// Checks that writing to `path` destroys no key.
-///
-/// # Errors
-/// The file has one.
-pub(crate) fn check_no_key(path: &str) -> Result<(), String> {
-    match files::previous(path).is_some_and(|old| str::from_utf8(&old).is_ok_and(|text| seed(text).is_ok())) {
-        true => Err(format!("{path} has a key, which would be lost: choose another file")),
-        false => Ok(()),
-    }
-}
-
-/// Checks that firmware may be written to `path`.
-///
-/// # Errors
-/// The file has a key, or settings with their secrets.
-pub(crate) fn check_replaceable(path: &str) -> Result<(), String> {
-    if files::previous(path).is_some_and(|old| Settings::decode(&old).is_ok()) {
-        return Err(format!("{path} has the settings of a board, which would be lost: choose another file"));
-    }
-    check_no_key(path)
 }
 
 /// Checks that a text which should be a public key is no private one.
@@ -171,7 +148,7 @@ mod tests {
         };
         let err = provision(&format!("{shared}.img"), &secret);
         assert!(err.contains("that is a private key") && !err.contains(&secret[8..52]), "{err}");
-        assert!(provision(&private, &text).contains("has a key, which would be lost"));
+        assert!(provision(&private, &text).contains("is not the image of a board"));
     }
 
     /// The tests of `agent-embedded` have the same pair.

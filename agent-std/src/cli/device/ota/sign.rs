@@ -17,7 +17,7 @@ use super::{esp_image, key};
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Failure, Outcome, single},
-    device::cable::firmware,
+    device::{cable::firmware, output_file},
     files::Files,
     flags,
 };
@@ -96,7 +96,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     for image in &images {
         check_product(image, board).map_err(|why| explain(format!("Error in {folder}: {why}")))?;
     }
-    key::check_replaceable(out)?;
+    output_file::check(out, "a release", |bytes| Ticket::read(bytes).is_some())?;
     let file = file(&key, board, release, &next_key, &images);
     std::fs::write(out, &file).map_err(|error| format!("Error writing {out}: {error}"))?;
     context.say(&format!("Wrote release {release} for {board}, {} bytes, to {out}", file.len()));
@@ -425,9 +425,11 @@ mod tests {
         std::fs::write(path("pico-w.elf"), elf(&[(0x1000_4000, b"a")])).unwrap();
         assert!(sign("pico-w", "17").err.contains("no firmware for both slots"));
         std::fs::write(path("pico-w.second.elf"), elf(&[(0x100f_f000, b"bc")])).unwrap();
-        std::fs::copy(path("key"), path("update")).unwrap();
-        assert!(sign("pico-w", "17").err.contains("has a key, which would be lost"));
-        std::fs::write(path("update"), "an older release").unwrap();
+        for other in ["key", "pico-w.elf"] {
+            std::fs::copy(path(other), path("update")).unwrap();
+            assert!(sign("pico-w", "17").err.contains("is not a release"));
+        }
+        std::fs::write(path("update"), "").unwrap();
         let ran = sign("pico-w", "17");
         assert_eq!((ran.code, ran.err.as_str()), (0, ""), "{ran:?}");
         assert!(std::fs::read(path("update")).unwrap().ends_with(b"abc"));

@@ -10,18 +10,16 @@ use crate::cli::{
     device::{
         error::Error,
         image::{registrations, settings},
+        output_file,
     },
     files,
 };
 
 /// Refuses to overwrite anything but an image. The cluster directory has files of which there is no other copy.
 pub fn check_target(path: &str) -> Result<(), Error> {
-    match files::beginning(path) {
-        Some(bytes) if !bytes.is_empty() && Settings::decode(&bytes) == Err(provision::Error::NotSettings) => {
-            Err(Error::OtherFile { path: path.to_owned(), expected: "the image of a board" })
-        }
-        _ => Ok(()),
-    }
+    output_file::check(path, "the image of a board", |bytes| {
+        Settings::decode(bytes) != Err(provision::Error::NotSettings)
+    })
 }
 
 /// Writes all images to their paths, or none. An image whose token no record has is kept as a copy.

@@ -6,17 +6,19 @@ use agent_base::os::is_standard_output;
 use agent_embedded::sleeping::Key;
 
 use super::report;
-use crate::cli::{context::Context, device::error::Error, files};
+use crate::cli::{
+    context::Context,
+    device::{error::Error, output_file},
+    files,
+};
 
 /// Refuses a file that cannot be written, or that contains anything other than a device's key. As text, only the
 /// `current` key counts, because a gossip key looks the same.
 pub fn check(path: &str, current: Option<&Key>) -> Result<(), Error> {
-    let bytes = files::beginning(path).unwrap_or_default();
-    let is_binary_key = bytes.len() == size_of::<Key>() && !bytes.is_ascii();
-    let is_current_key = current.is_some_and(|current| report::key(path, &bytes) == Ok(*current));
-    if !bytes.is_empty() && !is_binary_key && !is_current_key {
-        return Err(Error::OtherFile { path: path.to_owned(), expected: "a key file of a sleeping device" });
-    }
+    output_file::check(path, "a key file of a sleeping device", |bytes| {
+        let is_binary_key = bytes.len() == size_of::<Key>() && !bytes.is_ascii();
+        is_binary_key || current.is_some_and(|current| report::key(path, bytes) == Ok(*current))
+    })?;
     Ok(files::check_writable(path)?)
 }
 
