@@ -54,6 +54,8 @@ pub struct Response {
     pub status: u16,
     /// The body.
     pub body: Bytes,
+    /// Whether the agent says that it has left out what the token may not read.
+    pub is_partial: bool,
 }
 
 /// Why a request has failed. The texts are Consul's.
@@ -83,6 +85,9 @@ pub enum ClientError {
     /// The same as `Status`, for reads of keys, where Consul does not show the body.
     #[error("Unexpected response code: {0}")]
     BareStatus(u16),
+    /// The answer lacks items, and the caller needs all.
+    #[error("the token may not read all of them")]
+    Partial,
     /// The body is not a valid answer to this request.
     #[error("cannot decode the agent's answer: {0}")]
     Body(#[from] serde_json::Error),
@@ -230,6 +235,20 @@ impl Client {
         self.get(path, query).map(Option::unwrap_or_default)
     }
 
+    /// Like [`Client::list`], for a caller that draws conclusions from what is missing. Status 404 is an empty list.
+    ///
+    /// # Errors
+    /// See [`Client::get`]. It is also an error if ACLs have hidden items.
+    pub fn whole_list<T: DeserializeOwned>(&self, path: &str, query: &[(&str, &str)]) -> Result<Vec<T>, ClientError> {
+        let answer = self.exchange(Method::GET, path, query, Bytes::new())?;
+        match answer.status {
+            _ if answer.is_partial => Err(ClientError::Partial),
+            200 => Ok(serde_json::from_slice::<Option<_>>(&answer.body)?.unwrap_or_default()),
+            404 => Ok(Vec::new()),
+            _ => Err(unexpected(&answer)),
+        }
+    }
+
     /// Returns the members of the agent's LAN pool.
     ///
     /// # Errors
@@ -361,7 +380,9 @@ impl Client {
                 }
             }
         })?;
-        Ok(Response { status: response.status().as_u16(), body: response.into_body() })
+        let is_partial =
+            response.headers().get("X-Consul-Results-Filtered-By-ACLs").is_some_and(|value| value == "true");
+        Ok(Response { status: response.status().as_u16(), body: response.into_body(), is_partial })
     }
 
     /// Like [`Client::exchange`], and keeps a failed request for the hint after the command.
@@ -371,7 +392,7 @@ impl Client {
             return answer;
         }
         let failed = match &answer {
-            Ok(Response { status: status @ (401 | 403 | 500), body }) => {
+            Ok(Response { status: status @ (401 | 403 | 500), body, .. }) => {
                 Some((*status, String::from_utf8_lossy(body).into_owned()))
             }
             Ok(_) => None,

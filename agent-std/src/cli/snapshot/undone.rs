@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use agent_base::{model::DirEntry, text::one_line, watched};
 use agent_devices::{KEYS, Record};
-use agent_embedded::sleeping::Key;
 use agent_store::state::State;
 
 use crate::cli::client::{Client, ClientError};
@@ -27,7 +26,7 @@ pub fn warnings(snapshot: &State, client: &Client) -> Vec<String> {
 
 fn of_hosts(snapshot: &State, client: &Client) -> Result<Vec<String>, ClientError> {
     let mark = format!("{}:{}", watched::MARK, watched::MARKED);
-    let nodes: Vec<serde_json::Value> = client.list("/v1/catalog/nodes", &[("node-meta", &mark)])?;
+    let nodes: Vec<serde_json::Value> = client.whole_list("/v1/catalog/nodes", &[("node-meta", &mark)])?;
     let is_kept = |name: &str| snapshot.node(name).is_some_and(|entry| watched::is_marked(entry.node.meta.as_ref()));
     let dropped = nodes.iter().filter_map(|node| node["Node"].as_str()).filter(|name| !is_kept(name));
     let warning = warning(
@@ -39,9 +38,9 @@ fn of_hosts(snapshot: &State, client: &Client) -> Result<Vec<String>, ClientErro
 }
 
 fn of_devices(snapshot: &State, client: &Client) -> Result<Vec<String>, ClientError> {
-    let entries: Vec<DirEntry> = client.find(&format!("/v1/kv/{KEYS}"), &[("recurse", "")])?.unwrap_or_default();
-    let current = device_keys(&entries);
-    let saved = device_keys(snapshot.keys_below(KEYS).map(AsRef::as_ref));
+    let entries: Vec<DirEntry> = client.whole_list(&format!("/v1/kv/{KEYS}"), &[("recurse", "")])?;
+    let current = device_records(&entries);
+    let saved = device_records(snapshot.keys_below(KEYS).map(AsRef::as_ref));
     let dropped = warning(
         "gateways refuse these sleeping devices, because the snapshot lacks them",
         current.keys().copied().filter(|name| !saved.contains_key(name)),
@@ -49,22 +48,28 @@ fn of_devices(snapshot: &State, client: &Client) -> Result<Vec<String>, ClientEr
     );
     let rekeyed = warning(
         "these sleeping devices have the snapshot's key again, and gateways refuse their newer one",
-        current.keys().copied().filter(|name| saved.get(name).is_some_and(|key| *key != current[name])),
+        current.keys().copied().filter(|name| saved.get(name).is_some_and(|then| then.key != current[name].key)),
         "Give them a new one with `lictor device rotate`.",
+    );
+    let differs = |now: &Record, then: &Record| Record { key: now.key, ..then.clone() } != *now;
+    let changed = warning(
+        "these sleeping devices have the snapshot's site, services and settings again",
+        current.keys().copied().filter(|name| saved.get(name).is_some_and(|then| differs(&current[name], then))),
+        "Repeat your changes with `lictor device add`.",
     );
     let returned = warning(
         "the snapshot admits these sleeping devices, which the servers did not have",
         saved.keys().copied().filter(|name| !current.contains_key(name)),
         "If you had removed one, repeat `lictor device remove`.",
     );
-    Ok([dropped, rekeyed, returned].into_iter().flatten().collect())
+    Ok([dropped, rekeyed, changed, returned].into_iter().flatten().collect())
 }
 
-/// Returns the keys of devices by their names. A record that cannot be parsed admits no device, so it is skipped.
-fn device_keys<'a>(entries: impl IntoIterator<Item = &'a DirEntry>) -> BTreeMap<&'a str, Key> {
+/// Returns the records of devices by their names. A record that cannot be parsed admits no device, so it is skipped.
+fn device_records<'a>(entries: impl IntoIterator<Item = &'a DirEntry>) -> BTreeMap<&'a str, Record> {
     let device = |entry: &'a DirEntry| {
         let record = Record::parse(&entry.value.as_ref()?.0).ok()?;
-        Some((entry.key.strip_prefix(KEYS)?, record.key))
+        Some((entry.key.strip_prefix(KEYS)?, record))
     };
     entries.into_iter().filter_map(device).collect()
 }
