@@ -134,11 +134,8 @@ pub fn write_all_private<'a>(images: impl IntoIterator<Item = (&'a str, &'a [u8]
 /// # Errors
 /// The text contains the path and the system's reason.
 pub fn write_private(path: &str, bytes: &[u8]) -> Result<(), String> {
-    let mut options = OpenOptions::new();
     let path = Path::new(path);
-    // With `/dev/stdout >> log`, the shell has opened the file, and has decided whether its content stays.
-    let is_redirected = whole_file::is_special(path) && path.is_file();
-    let file = open_private(options.write(true).create(true).append(is_redirected).truncate(!is_redirected), path);
+    let file = open_private(&mut options_for_output(path), path);
     let written = file.and_then(|mut file| {
         // An existing file may be readable by all users. Terminals and pipes, such as `/dev/stdout`, keep their mode.
         if !file.metadata()?.is_file() {
@@ -153,6 +150,23 @@ pub fn write_private(path: &str, bytes: &[u8]) -> Result<(), String> {
         }
     });
     written.map_err(|error| format!("Error writing {}: {error}", path.display()))
+}
+
+/// Writes a file without secrets.
+///
+/// # Errors
+/// The text contains the path and the system's reason.
+pub fn write_public(path: &str, bytes: &[u8]) -> Result<(), String> {
+    let file = options_for_output(Path::new(path)).open(path);
+    file.and_then(|mut file| file.write_all(bytes)).map_err(|error| format!("Error writing {path}: {error}"))
+}
+
+fn options_for_output(path: &Path) -> OpenOptions {
+    // With `/dev/stdout >> log`, the shell has opened the file, and has decided whether its content stays.
+    let is_redirected = whole_file::is_special(path) && path.is_file();
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).append(is_redirected).truncate(!is_redirected);
+    options
 }
 
 #[cfg(test)]

@@ -480,12 +480,31 @@ fn a_sleeping_device_keeps_all_but_its_key_in_a_rotation() -> Result<()> {
 
     fleet.0.manage(&["device", "remove", "lamp"])?;
     fleet.0.manage(&["device", "add", "bell"])?;
+    fleet.0.manage(&["device", "add", "fan", "-site=bolt"])?;
     let restored = fleet.0.manage(&["snapshot", "restore", "old.snap"])?;
-    for warning in ["refuse their newer one: door. ", "did not have: lamp. ", "the snapshot lacks them: bell. "] {
+    for warning in ["newer one: door. ", "did not have: lamp. ", "lacks them: bell. ", "settings again: fan. "] {
         assert!(restored.contains(warning), "{restored}");
     }
     let restored = fleet.0.manage(&["snapshot", "restore", "old.snap"])?;
     assert!(!restored.contains("sleeping"), "{restored}");
+
+    fleet.0.request("PUT", "/v1/acl/policy", &json!({"Name": "restore", "Rules": "acl = \"write\""}).to_string())?;
+    let token = fleet.0.request("PUT", "/v1/acl/token", &json!({"Policies": [{"Name": "restore"}]}).to_string())?;
+    let restored =
+        fleet.0.manage(&["snapshot", "restore", &format!("-token={}", text(&token, "SecretID")), "old.snap"])?;
+    assert!(restored.contains("the sleeping devices could not be read") && !restored.contains("lamp"), "{restored}");
+    Ok(())
+}
+
+#[test]
+fn an_image_on_standard_output_has_no_messages() -> Result<()> {
+    let fleet = Fleet::start()?;
+    for (command, name) in [("provision -remote", "first.img"), ("set -site=acme", "second.img")] {
+        let words = format!("device {command} -cluster=cluster -out=/dev/stdout pump");
+        let mut command = fleet.0.command(&words.split(' ').collect::<Vec<_>>())?;
+        assert!(command.stdout(fs::File::create(fleet.0.path(name))?).status()?.success(), "{words}");
+        fleet.beat("pump", &fleet.token_in(name)?)?;
+    }
     Ok(())
 }
 

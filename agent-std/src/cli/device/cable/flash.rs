@@ -166,6 +166,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         is_printed: flags::is_on(matches, "print"),
         keeps_firmware: false,
     };
+    output_file::keep_messages_out(context, request.uf2.filter(|_| !request.is_printed));
     let mut commands = commands(context, &request)?;
     if request.is_printed {
         commands.iter().for_each(|command| context.say(&words(command)));

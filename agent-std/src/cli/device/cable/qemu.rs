@@ -15,6 +15,7 @@ use agent_base::{bind, os::has_unix_sockets};
 use agent_embedded::provision::{Network, Ports, Settings};
 
 use super::flash::{BOARDS, Places};
+use crate::cli::device::error::Error;
 
 /// Size of the page for settings, and of the page for credentials, in bytes.
 const PAGE: u64 = 4096;
@@ -86,7 +87,7 @@ impl Emulated<'_> {
     /// erased flash.
     ///
     /// # Errors
-    /// The firmware reads no settings, or the file cannot be written.
+    /// The firmware reads no settings, or the file cannot be written, or it is no flash.
     pub fn write(&self, settings: Option<&[u8]>, credentials: Option<&[u8]>) -> Result<(), String> {
         let start = self.start()?;
         let failed = |error: std::io::Error| format!("Error writing {}: {error}", self.flash.display());
@@ -95,6 +96,11 @@ impl Emulated<'_> {
             crate::cli::files::write_private(&self.flash.display().to_string(), &vec![0xff; (end - start) as usize])?;
         }
         let mut file = OpenOptions::new().write(true).open(self.flash).map_err(failed)?;
+        // A flash has no mark, and its number of pages depends on the firmware that has used it.
+        if !file.metadata().map_err(failed)?.len().is_multiple_of(PAGE) && !has_size(self.flash, self.places) {
+            return Err(Error::OtherFile { path: self.flash.display().to_string(), expected: "an emulator's flash" }
+                .to_string());
+        }
         for (place, image) in [(self.places.settings, settings), (self.places.credentials, credentials)] {
             if let (Some(place), Some(image)) = (place, image) {
                 let mut page = image.to_vec();
@@ -228,6 +234,9 @@ mod tests {
         board.write(Some(b"other"), None).unwrap();
         let written = fs::read(&flash).unwrap();
         assert!(written[0] == 7 && written[4096..].starts_with(b"other\xff") && written.len() == 8192);
+        fs::write(&flash, "a key").unwrap();
+        assert!(board.write(Some(b"other"), None).unwrap_err().contains("is not an emulator's flash"));
+        assert_eq!(fs::read(&flash).unwrap(), b"a key");
 
         let command = board
             .command(Some(&page[..len]), Some("/run/port"), Some("02:00:00:00:00:07"), Forward::GossipAndDns)

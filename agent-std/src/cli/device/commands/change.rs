@@ -12,6 +12,7 @@ use crate::cli::{
         delivery::Request,
         error::Error,
         ota::{configure::Options, key, stages},
+        output_file,
         record::{State, access::Access, change::Intent, edit::Edit, registry::Registry},
         sleeping,
     },
@@ -122,6 +123,7 @@ fn unset() -> Arg {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Outcome {
     let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
+    output_file::keep_messages_out(context, flags::value(matches, "out"));
     let route = route(context, matches)?;
     let mut cable = options::cable(matches)?;
     cable.writes_firmware = intent.is_replacement() || cable.kind.firmware.is_some();

@@ -22,6 +22,7 @@ use crate::cli::{
             dialog,
             settings::{self, Input},
         },
+        output_file,
         record::{
             Record, State,
             access::Access,
@@ -119,6 +120,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         _ if wants_cluster || !context.terminal.can_ask => return Err("Missing NAME or FILE argument".into()),
         _ => Source::Dialog,
     };
+    output_file::keep_messages_out(context, flags::value(matches, "out"));
     // The answers are useless without a port, so that comes first.
     let target = target(context, matches, &source)?;
     let edit = Edit {

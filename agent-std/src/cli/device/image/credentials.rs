@@ -55,6 +55,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let needed =
         |name: &str| flags::value(matches, name).ok_or_else(|| Failure::Usage(format!("The flag -{name} is needed.")));
     let (ca, server, out) = (needed("ca-file")?, needed("time-server")?, needed("out")?);
+    output_file::keep_messages_out(context, Some(out));
     let server: SocketAddrV4 =
         server.parse().map_err(|_| format!("-time-server {server}: an IPv4 address and port are needed"))?;
     let (certificate, key) = (flags::value(matches, "cert-file"), flags::value(matches, "key-file"));

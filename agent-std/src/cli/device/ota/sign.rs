@@ -18,7 +18,7 @@ use crate::cli::{
     CommandKind, Spec,
     context::{Context, Failure, Outcome, single},
     device::{cable::firmware, output_file},
-    files::Files,
+    files::{self, Files},
     flags,
 };
 
@@ -84,6 +84,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let needed =
         |name: &str| flags::value(matches, name).ok_or_else(|| Failure::Usage(format!("The flag -{name} is needed.")));
     let (board, release, key, out) = (needed("board")?, needed("release")?, needed("key")?, needed("out")?);
+    output_file::keep_messages_out(context, Some(out));
     let slots = slots(board, flags::value(matches, "chip"))?;
     let release = release.parse().ok().filter(|release| *release > 0);
     let release = release.ok_or("-release: a number from 1 to 4294967295 is needed")?;
@@ -98,7 +99,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     output_file::check(out, "a release", |bytes| Ticket::read(bytes).is_some())?;
     let file = file(&key, board, release, &next_key, &images);
-    std::fs::write(out, &file).map_err(|error| format!("Error writing {out}: {error}"))?;
+    files::write_public(out, &file)?;
     context.say(&format!("Wrote release {release} for {board}, {} bytes, to {out}", file.len()));
     if next_key != [0; 32] {
         context.say(&format!("Boards that keep it get the public key {}", STANDARD.encode(next_key)));

@@ -15,7 +15,8 @@ use crate::cli::{
     CommandKind, Spec,
     client::Client,
     context::{Context, Outcome},
-    flags,
+    device::output_file,
+    files, flags,
 };
 
 pub(crate) const SPEC: Spec = Spec {
@@ -67,6 +68,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     record.check().map_err(|why| format!("Error in the options: {why}"))?;
     let (replaces_key, client) = (flags::is_on(matches, "new-key"), Client::connect(context, matches)?);
     let out = flags::value(matches, "out");
+    output_file::keep_messages_out(context, out);
     let mut is_new = true;
     records::change(&client, &name, |known| {
         if known.is_foreign() {
@@ -92,9 +94,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.say(&serde_json::to_value(ByteString(record.key.to_vec())).map_or(String::new(), text));
         return Ok(());
     };
-    let done = if is_new { "Added" } else { "Changed" };
-    key_file::write(context, out, &record.key, &format!("{done} device: {name}. Its key is in {out}"))
+    files::write_private(out, &record.key)
         .map_err(|why| format!("{why}. The device was added: repeat the command to get its key"))?;
+    let done = if is_new { "Added" } else { "Changed" };
+    context.say(&format!("{done} device: {name}. Its key is in {out}"));
     Ok(())
 }
 

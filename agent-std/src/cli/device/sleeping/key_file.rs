@@ -1,13 +1,9 @@
 //! The file to which `device add` and `device rotate` write a device's key.
 
-use std::path::Path;
-
-use agent_base::os::is_standard_output;
 use agent_embedded::sleeping::Key;
 
 use super::report;
 use crate::cli::{
-    context::Context,
     device::{error::Error, output_file},
     files,
 };
@@ -20,14 +16,4 @@ pub fn check(path: &str, current: Option<&Key>) -> Result<(), Error> {
         is_binary_key || current.is_some_and(|current| report::key(path, bytes) == Ok(*current))
     })?;
     Ok(files::check_writable(path)?)
-}
-
-/// Writes the key, and prints the message `done`.
-pub fn write(context: &mut Context<'_>, path: &str, key: &Key, done: &str) -> Result<(), String> {
-    files::write_private(path, key)?;
-    // On `/dev/stdout`, the message would follow the key, or overwrite it.
-    if !is_standard_output(Path::new(path)) {
-        context.say(done);
-    }
-    Ok(())
 }

@@ -7,6 +7,7 @@ use super::{key_file, records};
 use crate::cli::{
     client::Client,
     context::{Context, Outcome},
+    files,
 };
 
 /// Gives the device `name` a new key, and writes that to the file `out`.
@@ -17,8 +18,8 @@ pub fn run(context: &mut Context<'_>, client: &Client, name: &str, out: &str) ->
         key_file::check(out, Some(&before.key)).map_err(|error| error.to_string())?;
         Ok(json!([records::store(name, &Record { key, ..before }, index)]))
     })?;
-    let done = format!("The new key of {name} is in {out}. Gateways refuse its reports until it has that key");
-    key_file::write(context, out, &key, &done)
+    files::write_private(out, &key)
         .map_err(|why| format!("{why}. The old key of {name} no longer works: repeat the command to get a new one"))?;
+    context.say(&format!("The new key of {name} is in {out}. Gateways refuse its reports until it has that key"));
     Ok(())
 }
