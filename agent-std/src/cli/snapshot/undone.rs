@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use agent_base::{model::DirEntry, text::one_line, watched};
+use agent_base::{
+    model::{DirEntry, Node},
+    text::one_line,
+    watched,
+};
 use agent_devices::{KEYS, Record};
 use agent_store::state::State;
 
@@ -26,15 +30,20 @@ pub fn warnings(snapshot: &State, client: &Client) -> Vec<String> {
 
 fn of_hosts(snapshot: &State, client: &Client) -> Result<Vec<String>, ClientError> {
     let mark = format!("{}:{}", watched::MARK, watched::MARKED);
-    let nodes: Vec<serde_json::Value> = client.whole_list("/v1/catalog/nodes", &[("node-meta", &mark)])?;
-    let is_kept = |name: &str| snapshot.node(name).is_some_and(|entry| watched::is_marked(entry.node.meta.as_ref()));
-    let dropped = nodes.iter().filter_map(|node| node["Node"].as_str()).filter(|name| !is_kept(name));
-    let warning = warning(
+    let hosts: Vec<Node> = client.whole_list("/v1/catalog/nodes", &[("node-meta", &mark)])?;
+    let saved = |host: &Node| snapshot.node(&host.node).filter(|entry| watched::is_marked(entry.node.meta.as_ref()));
+    let dropped = warning(
         "the servers no longer watch these hosts, because the snapshot lacks them",
-        dropped,
+        hosts.iter().filter(|host| saved(host).is_none()).map(|host| host.node.as_str()),
         "Add them again with `lictor services register`.",
     );
-    Ok(warning.into_iter().collect())
+    let has_moved = |host: &&Node| saved(host).is_some_and(|then| then.node.address != host.address);
+    let moved = warning(
+        "the servers watch these hosts at the snapshot's address again",
+        hosts.iter().filter(has_moved).map(|host| host.node.as_str()),
+        "Repeat your changes with `lictor services register`.",
+    );
+    Ok([dropped, moved].into_iter().flatten().collect())
 }
 
 fn of_devices(snapshot: &State, client: &Client) -> Result<Vec<String>, ClientError> {

@@ -148,6 +148,9 @@ fn a_restore_names_the_hosts_that_it_drops() -> Result<()> {
     run(&cluster, &register("printer", &page))?;
 
     has(&run(&cluster, "snapshot restore backup")?, "the snapshot lacks them: camera, printer.");
+    let moved = register("NAS", &page).replace("-address=127.0.0.1", "-address=127.0.0.2 -checked-by=servers");
+    run(&cluster, &moved)?;
+    has(&run(&cluster, "snapshot restore backup")?, "at the snapshot's address again: NAS.");
     assert_eq!(run(&cluster, "snapshot restore backup")?.trim(), "Restored snapshot");
     Ok(())
 }
