@@ -502,7 +502,9 @@ fn an_image_on_standard_output_has_no_messages() -> Result<()> {
     for (command, name) in [("provision -remote", "first.img"), ("set -site=acme", "second.img")] {
         let words = format!("device {command} -cluster=cluster -out=/dev/stdout pump");
         let mut command = fleet.0.command(&words.split(' ').collect::<Vec<_>>())?;
-        assert!(command.stdout(fs::File::create(fleet.0.path(name))?).status()?.success(), "{words}");
+        let ran = command.stdout(fs::File::create(fleet.0.path(name))?).output()?;
+        let messages = String::from_utf8_lossy(&ran.stderr);
+        assert!(ran.status.success() && messages.contains("Wrote"), "{words}: {messages}");
         fleet.beat("pump", &fleet.token_in(name)?)?;
     }
     Ok(())

@@ -1,18 +1,23 @@
 //! Protects the files that commands write. Another file at that path may be the only copy of a key or a backup.
 
-use std::{io, path::Path};
+use std::{
+    io::{self, Write},
+    path::Path,
+};
 
 use agent_base::os::is_standard_output;
 
 use super::error::Error;
 use crate::cli::{context::Context, files};
 
-/// Discards the command's messages if `path` is standard output, where they would follow the data or overwrite it.
-/// Errors and warnings still go to standard error.
+/// Sends the command's messages to standard error if `path` is standard output, where they would follow the data or
+/// overwrite it. If both are the same file, the messages are discarded.
 pub fn keep_messages_out(context: &mut Context<'_>, path: Option<&str>) {
     if path.is_some_and(|path| is_standard_output(Path::new(path))) {
-        // A sink has no size, so no memory is leaked.
-        context.out = Box::leak(Box::new(io::sink()));
+        let is_shared = is_standard_output(Path::new("/dev/stderr"));
+        let messages: Box<dyn Write> = if is_shared { Box::new(io::sink()) } else { Box::new(io::stderr()) };
+        // The handle is needed until the program ends.
+        context.out = Box::leak(messages);
     }
 }
 

@@ -14,11 +14,16 @@ use std::{
 use agent_base::{bind, os::has_unix_sockets};
 use agent_embedded::provision::{Network, Ports, Settings};
 
-use super::flash::{BOARDS, Places};
-use crate::cli::device::error::Error;
+use super::{
+    flash::{BOARDS, Places},
+    uf2,
+};
+use crate::cli::device::output_file;
 
 /// Size of the page for settings, and of the page for credentials, in bytes.
 const PAGE: u64 = 4096;
+/// Pages in the largest flash file of our firmware: saved state, settings and credentials.
+const MAX_PAGES: u64 = 3;
 /// In QEMU's default network 10.0.2.0/24, this address stands for the host.
 const HOST_ALIAS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);
 
@@ -83,6 +88,12 @@ impl Emulated<'_> {
         })
     }
 
+    /// Whether the file, which begins with `bytes`, may be a flash. That has no mark, and other firmware may have used it.
+    fn may_be_flash(&self, bytes: &[u8]) -> bool {
+        let has_usual_size = (1..=MAX_PAGES).any(|pages| bytes.len() as u64 == pages * PAGE);
+        (has_usual_size || has_size(self.flash, self.places)) && !uf2::is_uf2(bytes)
+    }
+
     /// Writes the images to the file. All other data in it stays. The rest of a new file is filled with 0xFF, like
     /// erased flash.
     ///
@@ -91,16 +102,13 @@ impl Emulated<'_> {
     pub fn write(&self, settings: Option<&[u8]>, credentials: Option<&[u8]>) -> Result<(), String> {
         let start = self.start()?;
         let failed = |error: std::io::Error| format!("Error writing {}: {error}", self.flash.display());
+        output_file::check(&self.flash.display().to_string(), "an emulator's flash", |bytes| self.may_be_flash(bytes))
+            .map_err(|error| error.to_string())?;
         if !self.flash.exists() {
             let end = self.places.settings.max(self.places.credentials).unwrap_or(start) + PAGE;
             crate::cli::files::write_private(&self.flash.display().to_string(), &vec![0xff; (end - start) as usize])?;
         }
         let mut file = OpenOptions::new().write(true).open(self.flash).map_err(failed)?;
-        // A flash has no mark, and its number of pages depends on the firmware that has used it.
-        if !file.metadata().map_err(failed)?.len().is_multiple_of(PAGE) && !has_size(self.flash, self.places) {
-            return Err(Error::OtherFile { path: self.flash.display().to_string(), expected: "an emulator's flash" }
-                .to_string());
-        }
         for (place, image) in [(self.places.settings, settings), (self.places.credentials, credentials)] {
             if let (Some(place), Some(image)) = (place, image) {
                 let mut page = image.to_vec();
@@ -234,9 +242,11 @@ mod tests {
         board.write(Some(b"other"), None).unwrap();
         let written = fs::read(&flash).unwrap();
         assert!(written[0] == 7 && written[4096..].starts_with(b"other\xff") && written.len() == 8192);
-        fs::write(&flash, "a key").unwrap();
-        assert!(board.write(Some(b"other"), None).unwrap_err().contains("is not an emulator's flash"));
-        assert_eq!(fs::read(&flash).unwrap(), b"a key");
+        for other in [b"a key".to_vec(), b"UF2\n".repeat(2048), vec![1; 20_480]] {
+            fs::write(&flash, &other).unwrap();
+            assert!(board.write(Some(b"other"), None).unwrap_err().contains("is not an emulator's flash"));
+            assert_eq!(fs::read(&flash).unwrap(), other);
+        }
 
         let command = board
             .command(Some(&page[..len]), Some("/run/port"), Some("02:00:00:00:00:07"), Forward::GossipAndDns)

@@ -2,7 +2,7 @@
 
 use std::{fs::OpenOptions, io::Write as _, path::Path};
 
-use agent_base::os::open_private;
+use agent_base::os::{is_standard_output, open_private};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ArgMatches;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
@@ -35,7 +35,7 @@ const PRIVATE: &str = "private:";
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let path = flags::value(matches, "out").ok_or_else(|| Failure::Usage("The flag -out is needed.".to_owned()))?;
-    if path == "-" {
+    if matches!(path, "-" | "/dev/stdout") || is_standard_output(Path::new(path)) {
         return Err("-out: the private key needs a file, because the public one is printed".into());
     }
     if !Path::new(path).exists() {
@@ -154,8 +154,10 @@ mod tests {
     /// The tests of `agent-embedded` have the same pair.
     #[test]
     fn the_public_key_belongs_to_the_private_one() {
-        let ran = run_with(Product::Lictor, &["device", "key", "-out=-"], &[], "");
-        assert!(ran.code == 1 && ran.err.contains("needs a file"), "{ran:?}");
+        for out in ["-out=-", "-out=/dev/stdout"] {
+            let ran = run_with(Product::Lictor, &["device", "key", out], &[], "");
+            assert!(ran.code == 1 && ran.err.contains("needs a file"), "{ran:?}");
+        }
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key");
         // Users keep files in both forms.
