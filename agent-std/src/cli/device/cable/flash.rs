@@ -173,8 +173,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Ok(());
     }
     if let Some(out) = request.uf2 {
-        let size = std::fs::metadata(out).map_or(0, |file| file.len());
-        context.say(&format!("Wrote {size} bytes to {out}: copy it to the board's drive"));
+        context.say(&format!("Wrote {out}: copy it to the board's drive"));
     }
     let Some(last) = commands.pop() else { return Ok(()) };
     commands.into_iter().try_for_each(|command| run_tool(context, command))?;
