@@ -23,9 +23,6 @@ use serde_json::json;
 const PATTERN: &str = "%22(%3F:%5Bab%5D%7B1,100%7Da)%7B60%7D%5Bcd%5D%22";
 /// Callers of each path. All of them together are more than an agent has threads for requests.
 const CALLERS: usize = 12;
-/// Callers of the path with a long name. An unoptimized server needs tens of milliseconds to parse each, so that more of
-/// them make it miss gossip's probes on a busy machine.
-const LONG_CALLERS: usize = 3;
 /// Less than the time limit of a filter, which would end them too.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -68,16 +65,21 @@ fn an_endless_filter_delays_nobody_else_and_ends_with_its_caller() -> Result<()>
     server.http.post("/v1/query", &template.to_string())?;
 
     let mut callers = Vec::new();
-    for (agent, count, path) in [
-        (&server, CALLERS, format!("/v1/health/node/n?filter=Notes+matches+{PATTERN}")),
-        (&server, LONG_CALLERS, format!("/v1/query/{}/execute", &text[..60_000])),
-        (&client, CALLERS, format!("/v1/health/state/any?filter=Notes+matches+{PATTERN}")),
-        (&client, CALLERS, format!("/v1/agent/checks?filter=Notes+matches+{PATTERN}")),
+    for (agent, path) in [
+        (&server, format!("/v1/health/node/n?filter=Notes+matches+{PATTERN}")),
+        (&server, format!("/v1/query/{}/execute", &text[..60_000])),
+        (&client, format!("/v1/health/state/any?filter=Notes+matches+{PATTERN}")),
+        (&client, format!("/v1/agent/checks?filter=Notes+matches+{PATTERN}")),
         // This one is not endless, but it waits for the others.
-        (&server, CALLERS, format!("/v1/catalog/services?filter=ServiceAddress+matches+{PATTERN}")),
+        (&server, format!("/v1/catalog/services?filter=ServiceAddress+matches+{PATTERN}")),
     ] {
-        for _ in 0..count {
+        for _ in 0..CALLERS {
             callers.push(ask(agent, &path)?);
+            // An unoptimized server needs tens of milliseconds to parse a long URL. If all arrive at once on a busy
+            // machine, it misses gossip's probes.
+            if path.len() > 10_000 {
+                agent.http.get("/v1/status/leader")?;
+            }
         }
     }
     let agents = [&server, &client];
