@@ -205,7 +205,12 @@ async fn drive(
             Some(event) = events.recv() => match event {
                 Event::Records(bytes) => {
                     let rows: RecordRows<'_> = msgpack::from_slice(&bytes).unwrap_or_default();
-                    gateway.take_records(start.elapsed(), rows.entries.unwrap_or_default());
+                    let rows = rows.entries.unwrap_or_default();
+                    // A restore ends the blocking query too, and may have made a dead device's node healthy.
+                    if !rows.is_empty() {
+                        gateway.read_soon(start.elapsed());
+                    }
+                    gateway.take_records(start.elapsed(), rows);
                 }
                 Event::Gateways(nodes) => gateway.take_gateways(start.elapsed(), nodes),
                 Event::Reconnected => gateway.read_soon(start.elapsed()),

@@ -187,3 +187,33 @@ fn gateways_need_no_more_rights_than_their_policies() {
     let changes = get("/v1/health/transitions?node=kitchen").unwrap();
     assert!(list(&changes).iter().all(|change| change["To"] != "critical"), "{changes}");
 }
+
+#[test]
+fn a_restore_does_not_make_a_dead_device_healthy_until_the_next_minute() -> Result<()> {
+    let network = Network::free(2)?;
+    let (address, port) = (network.address(2), network.ports.serf_wan);
+    let settings = json!({"lictor": {"devices": {"address": address.to_string(), "port": port}}});
+    let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({}))?;
+    let mut gateway = Agent::start(network, 2, Program::Lictor, Role::Client(1), &settings)?;
+    server.ready()?;
+    gateway.ready()?;
+    let key = STANDARD.decode(lictor(&server, &["device", "add", "door"])?.trim())?;
+    let key = Key::try_from(key.as_slice())?;
+    let becomes = |status: &str, timeout| {
+        wait::until(status, timeout, || {
+            let found = devices(&server, status)?;
+            wait::check(found.contains("door"), || format!("{found:?}"))
+        })
+    };
+    let folder = tempfile::tempdir()?;
+    let snapshot = folder.path().join("healthy.snap").display().to_string();
+    let sleeper = Sleeper::start("door".to_owned(), key, vec![(address, port).into()], 5, Firmware::Current);
+    becomes("passing", SETTLE_TIMEOUT)?;
+    lictor(&server, &["snapshot", "save", &snapshot])?;
+    sleeper.stop();
+    becomes("critical", SETTLE_TIMEOUT)?;
+
+    lictor(&server, &["snapshot", "restore", &snapshot])?;
+    // Without a reason, the gateway reads the catalog only once a minute.
+    becomes("critical", Duration::from_secs(20))
+}
