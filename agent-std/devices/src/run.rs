@@ -206,7 +206,7 @@ async fn drive(
                 Event::Records(bytes) => {
                     let rows: RecordRows<'_> = msgpack::from_slice(&bytes).unwrap_or_default();
                     let rows = rows.entries.unwrap_or_default();
-                    // A restore ends the blocking query too, and may have made a dead device's node healthy.
+                    // Our servers also raise the index after a restore, which may have changed the nodes.
                     if !rows.is_empty() {
                         gateway.read_soon(start.elapsed());
                     }
