@@ -589,7 +589,7 @@ mod tests {
         let table = format!("--partition-table {path}.partitions.csv --erase-parts otadata,update");
         assert_eq!(ran.out, format!("espflash flash --chip esp32c3 {table} {path} --port COM3\n"), "{ran:?}");
         let mut arm = std::fs::read(&path).unwrap();
-        arm[18] = object::elf::EM_ARM as u8;
+        arm[18] = object::elf::EM_ARM.0 as u8;
         for (name, why) in [("arm", "for an ARM processor"), ("door-second", "only for OTA updates")] {
             let path = folder.path().join(name);
             std::fs::write(&path, &arm).unwrap();

@@ -103,7 +103,7 @@ fn segments(elf: &ElfFile<'_, FileHeader32<Endianness>>) -> Result<Vec<Segment>,
     let endian = elf.endian();
     let mut sections = Vec::new();
     for section in elf.elf_section_table().iter() {
-        let is_loaded = section.sh_flags(endian) & SHF_ALLOC != 0 && section.sh_addr(endian) != 0;
+        let is_loaded = section.sh_flags(endian).contains(SHF_ALLOC) && section.sh_addr(endian) != 0;
         if is_loaded && [SHT_PROGBITS, SHT_INIT_ARRAY].contains(&section.sh_type(endian)) {
             sections.push((
                 section.sh_addr(endian),
