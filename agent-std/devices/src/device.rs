@@ -52,6 +52,8 @@ pub(crate) struct Device {
     pub record: Option<(u64, Record)>,
     /// The node and check as they were last read or written.
     pub node: Option<Entry>,
+    /// A restore has replaced the node with an older one. `node` is still the newer one, with the older index, and must be written again.
+    pub is_undone: bool,
     /// When the node was last read. It may be hidden since.
     pub last_seen: Option<Sighting>,
     /// The last accepted report. `None` if there was none since the gateway's start, or if another gateway has heard
@@ -135,6 +137,8 @@ enum News {
     Gone,
     /// That this gateway looks after it now. If the former one still hears it, it takes the node back.
     Claim,
+    /// What the node had before a restore.
+    Undone,
 }
 
 /// The next thing to do for a device.
@@ -236,6 +240,15 @@ impl Device {
 
     /// Returns the next change, and when it is due.
     fn news(&self, own: &Own, now: Duration) -> Option<(Duration, News)> {
+        let news = self.news_of_device(own, now);
+        if self.is_undone && news.is_none_or(|(due, _)| due > now) {
+            return Some((Duration::ZERO, News::Undone));
+        }
+        news
+    }
+
+    /// Returns the next change that a report or the device's silence causes, and when it is due.
+    fn news_of_device(&self, own: &Own, now: Duration) -> Option<(Duration, News)> {
         self.since?;
         let Some(end) = self.end(own) else {
             let has_left = self.said.is_some() && self.node.is_some();
@@ -298,6 +311,7 @@ impl Device {
         let index = self.node.as_ref().map_or(0, |node| node.index);
         let (changed_at, report_delay) = self.dates_to_write(own, now, date);
         let mut entry = match (&self.said, &self.node) {
+            (_, Some(node)) if news == News::Undone => node.clone(),
             (Some(said), _) => Entry {
                 index,
                 address: said.address.clone(),
@@ -358,6 +372,13 @@ impl Device {
             return;
         }
         self.unclear.take_if(|since| *since <= asked);
+        self.is_undone = found.as_ref().is_some_and(|found| self.is_newer_than(found, own));
+        if self.is_undone
+            && let (Some(node), Some(found)) = (&mut self.node, &found)
+        {
+            node.index = found.index;
+            return;
+        }
         let is_leaving = self.said.as_ref().is_some_and(|said| said.within == 0);
         if found.is_none() && own.reads_broker && self.is_refused && is_leaving {
             // The node may only be hidden from the token. The next attempt to remove it tells.
@@ -384,6 +405,23 @@ impl Device {
         self.is_refused &= self.has_news(own);
         self.is_pending &= is_leaving || self.has_news(own) || self.unclear.is_some();
         self.end_leave();
+    }
+
+    /// Whether this gateway watches the device, and knows a newer node than the catalog has, as after a restore.
+    fn is_newer_than(&self, found: &Entry, own: &Own) -> bool {
+        let Some(node) = &self.node else { return false };
+        if self.since.is_none() || node.id != found.id {
+            return false;
+        }
+        if found.index != node.index {
+            return found.index < node.index;
+        }
+        // A missed deadline only changes the check. Any later report to another gateway would have changed the node's index.
+        let has_lost_failure = !own.reads_broker
+            && node.gateway == own.name
+            && node.status != Status::Passing
+            && found.status == Status::Passing;
+        found != node && (self.is_undone || has_lost_failure)
     }
 
     /// Drops the report of a device behind a broker if somebody else has written the node, unless it has news that can be written.

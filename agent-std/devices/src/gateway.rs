@@ -400,6 +400,7 @@ impl Gateway {
                 }
                 (device.written, device.conflicts, device.is_refused) = (Some(now), 0, false);
                 device.is_unwritten = false;
+                device.is_undone = false;
                 if change.is_removal {
                     device.node = None;
                 } else {

@@ -189,7 +189,7 @@ fn gateways_need_no_more_rights_than_their_policies() {
 }
 
 #[test]
-fn a_restore_does_not_make_a_dead_device_healthy_until_the_next_minute() -> Result<()> {
+fn a_restore_does_not_make_a_dead_device_healthy() -> Result<()> {
     let network = Network::free(2)?;
     let (address, port) = (network.address(2), network.ports.serf_wan);
     let settings = json!({"lictor": {"devices": {"address": address.to_string(), "port": port}}});
@@ -215,5 +215,8 @@ fn a_restore_does_not_make_a_dead_device_healthy_until_the_next_minute() -> Resu
 
     lictor(&server, &["snapshot", "restore", &snapshot])?;
     // Without a reason, the gateway reads the catalog only once a minute.
-    becomes("critical", Duration::from_secs(20))
+    becomes("critical", Duration::from_secs(20))?;
+    // A deadline that starts over would have ended with a warning first.
+    let changes = server.http.get("/v1/health/transitions?node=door")?;
+    wait::check(list(&changes).iter().all(|change| change["To"] != "warning"), || changes.to_string())
 }

@@ -11,7 +11,10 @@ use agent_base::{
     },
 };
 use agent_rpc::RpcError;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 use super::{LOCKS, refused_keys};
 use crate::run::Cluster;
@@ -70,9 +73,12 @@ impl<'a> Lock<'a> {
 
     /// Returns when the lock is lost, and why. While the servers do not answer, the gateway keeps reading the broker,
     /// because a last will that is not retained comes only once.
-    pub async fn lost(&self) -> String {
+    ///
+    /// It wakes `restored` if the index of the key changes, which our servers raise after a restore.
+    pub async fn lost(&self, restored: &Notify) -> String {
         let Lock { cluster, key, session } = self;
         let mut renewed = Instant::now();
+        let mut known_index = 0;
         loop {
             sleep(RENEW_INTERVAL).await;
             match self.renew().await {
@@ -84,7 +90,12 @@ impl<'a> Lock<'a> {
                 Err(_) => continue,
             }
             match read(cluster, key, 0).await {
-                Ok((_, Some(entry))) if entry.session == *session => {}
+                Ok((index, Some(entry))) if entry.session == *session => {
+                    if index != known_index {
+                        known_index = index;
+                        restored.notify_one();
+                    }
+                }
                 Ok(_) => return format!("the key {key} was changed"),
                 Err(error) => log::debug!("reading {key}: {error}"),
             }

@@ -39,7 +39,7 @@ mod uptime;
 use std::{
     future::pending,
     net::{IpAddr, SocketAddr},
-    sync::atomic::Ordering::Relaxed,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, SystemTime},
 };
 
@@ -47,7 +47,7 @@ use agent_base::{long_work, model::Map};
 use agent_config::Broker;
 use agent_rpc::tls::Security;
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     task::JoinSet,
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at},
 };
@@ -129,8 +129,9 @@ pub async fn read_broker(parts: Parts, broker: Broker, security: Security, probl
         log::info!("this agent reads the MQTT broker {place}");
         let mut reader = Reader::new(&parts, &cluster, &place);
         reader.publisher = Some(Publisher::new(&cluster, lock.session(), &place));
+        let restored = reader.restored.clone();
         tokio::select! {
-            why = lock.lost() => log::warn!("this agent does not read the MQTT broker {place} any more: {why}"),
+            why = lock.lost(&restored) => log::warn!("this agent does not read the MQTT broker {place} any more: {why}"),
             () = reader.read(&broker, &security, &problems) => lock.release().await,
         }
         parts.stats.mqtt_devices.store(0, Relaxed);
@@ -189,6 +190,8 @@ struct Reader<'a> {
     may_ask_uptime: bool,
     /// Stores what cannot be used, if this gateway holds the lock of a broker.
     publisher: Option<Publisher>,
+    /// Says that the catalog may have been restored.
+    restored: Arc<Notify>,
 }
 
 impl<'a> Reader<'a> {
@@ -212,6 +215,7 @@ impl<'a> Reader<'a> {
             may_greet: true,
             may_ask_uptime: true,
             publisher: None,
+            restored: Arc::default(),
         }
     }
 
@@ -362,6 +366,10 @@ impl<'a> Reader<'a> {
                         // The token may not have seen all nodes before.
                         announced.give_up_others(now, &mut self.gateway);
                     }
+                    false
+                }
+                () = self.restored.notified() => {
+                    self.gateway.read_soon(self.start.elapsed());
                     false
                 }
                 _ = ticks.tick() => connection.keep().await?,
