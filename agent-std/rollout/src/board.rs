@@ -54,11 +54,13 @@ pub(crate) struct Regression<'a> {
     pub what: String,
     /// The output of the check, if it is about one.
     output: &'a str,
+    /// Whether that check is critical without an output, as all checks are from a start until their first result.
+    pub lacks_result: bool,
 }
 
 impl From<String> for Regression<'_> {
     fn from(what: String) -> Self {
-        Regression { what, output: "" }
+        Regression { what, output: "", lacks_result: false }
     }
 }
 
@@ -111,7 +113,8 @@ impl Health {
                 }
                 None => (check.severity > Severity::Passing).then(|| format!("its new check {id} is {status}")),
             };
-            Some(Regression { what: what?, output: &check.output })
+            let lacks_result = check.severity == Severity::Critical && check.output.is_empty();
+            Some(Regression { what: what?, output: &check.output, lacks_result })
         })
     }
 
@@ -157,7 +160,7 @@ pub(crate) mod tests {
 
     #[test]
     fn an_output_stays_text_and_short() {
-        let shown = |output: &str| Regression { what: "worse".to_owned(), output }.with_output();
+        let shown = |output: &str| Regression { output, .."worse".to_owned().into() }.with_output();
         assert_eq!([" \n", "3.1 V\x1b[2J\n"].map(shown), ["worse", r#"worse (output: "3.1 V\u{1b}[2J")"#]);
         assert_eq!(shown(&"ä".repeat(999)), format!("worse (output: {:?}…)", "ä".repeat(200)));
     }

@@ -80,7 +80,7 @@ impl Rollout {
         let before = self.baselines.get(name).filter(|_| matches!(self.states.get(name), Some(State::Watched(_))))?;
         match Watch::default().judge(Duration::ZERO, board, before, &self.plan) {
             Condition::Healthy => None,
-            Condition::Suspect(why) | Condition::Failed(why) => Some(why),
+            Condition::Starting(why) | Condition::Suspect(why) | Condition::Failed(why) => Some(why),
             Condition::Crashed => Some("it has crashed".to_owned()),
         }
     }

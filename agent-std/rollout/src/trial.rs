@@ -42,6 +42,8 @@ pub(crate) enum Verdict {
     Wait(&'static str),
     /// It is worse than before, and may still recover.
     Suspect(String),
+    /// One of its checks has no result yet. That holds the rollout too, but is no bad news.
+    Starting,
     /// It has been healthy on trial for long enough.
     Ready,
     Kept,
@@ -268,7 +270,10 @@ impl Trial {
         let is_too_long = self.harm.add(elapsed, regression.is_some());
         if let Some(why) = regression {
             self.healthy = None;
-            return if is_too_long { Verdict::Failed(why.with_output()) } else { Verdict::Suspect(why.what) };
+            if is_too_long {
+                return Verdict::Failed(why.with_output());
+            }
+            return if why.lacks_result { Verdict::Starting } else { Verdict::Suspect(why.what) };
         }
         let healthy = self.healthy.map_or(Duration::ZERO, |time| time + elapsed);
         self.healthy = Some(healthy);

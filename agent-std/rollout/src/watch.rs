@@ -28,6 +28,8 @@ pub(crate) enum Condition {
     Healthy,
     /// It may still recover. The text says what is wrong.
     Suspect(String),
+    /// One of its checks has no result yet, as after the restart that ends a trial.
+    Starting(String),
     Failed(String),
     Crashed,
 }
@@ -65,6 +67,7 @@ impl Watch {
         match why {
             None => Condition::Healthy,
             Some(why) if is_too_long => Condition::Failed(why.with_output()),
+            Some(why) if why.lacks_result => Condition::Starting(why.what),
             Some(why) => Condition::Suspect(why.what),
         }
     }

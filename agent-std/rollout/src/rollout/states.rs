@@ -97,6 +97,7 @@ impl Rollout {
                         watch.concern = Some(why);
                         return Note::Suspect;
                     }
+                    Condition::Starting(_) => return Note::Suspect,
                     Condition::Failed(why) => why,
                     Condition::Crashed => {
                         before.has_crashed = true;
@@ -120,6 +121,7 @@ impl Rollout {
         let (text, note) = match trial.judge(elapsed, board, before, &self.plan) {
             Verdict::Wait(text) => (text.to_owned(), Note::Nothing),
             Verdict::Suspect(why) => (format!("{why}: waiting up to a minute for it to recover"), Note::Suspect),
+            Verdict::Starting => ("on trial: waiting for its checks".to_owned(), Note::Suspect),
             Verdict::Ready => return Note::Ready,
             Verdict::Again(why) => {
                 self.say(name, why);

@@ -22,6 +22,8 @@ struct Fleet {
     /// The names in all orders, and the time of each.
     orders: Vec<(String, u64)>,
     confirmed: Vec<String>,
+    /// What the command has printed.
+    said: String,
     /// Whether boards read their orders.
     obeys: bool,
 }
@@ -34,8 +36,9 @@ impl Fleet {
         let boards = (0..count).map(|number| (format!("b{number}"), board.clone())).collect();
         let plan =
             Plan { goal: Goal::Release(17), limits, ignored: BTreeSet::new(), is_by_name: false, is_selection: false };
-        let (baselines, now, orders, confirmed) = Default::default();
-        let mut fleet = Fleet { boards, baselines, rollout: Rollout::new(plan), now, orders, confirmed, obeys: true };
+        let (baselines, now, orders, confirmed, said) = Default::default();
+        let mut fleet =
+            Fleet { boards, baselines, rollout: Rollout::new(plan), now, orders, confirmed, said, obeys: true };
         fleet.restart();
         fleet
     }
@@ -87,7 +90,8 @@ impl Fleet {
                 }
                 Action::Remember(name, Some(before)) => drop(self.baselines.insert(name, before)),
                 Action::Remember(name, None) => drop(self.baselines.remove(&name)),
-                Action::Withdraw(_) | Action::Say(_) => {}
+                Action::Say(line) => self.said += &line,
+                Action::Withdraw(_) => {}
             }
         }
     }
@@ -154,6 +158,24 @@ fn a_finished_board_that_gets_worse_stops_this_command_and_the_next() {
             fleet.metadata("b0").crashes = 0;
             fleet.restart();
         }
+    }
+}
+
+#[test]
+fn a_check_is_not_called_worse_before_its_first_result() {
+    for (output, is_called_worse) in [("", false), ("no sensor", true)] {
+        let mut fleet = Fleet::new(2, LIMITS);
+        // The first board restarts for its trial, and after it.
+        for orders in [1, 2] {
+            fleet.until_orders(orders);
+            fleet.said.clear();
+            fleet.warm("b0", Severity::Critical);
+            fleet.board("b0").health.checks.get_mut("temperature").unwrap().output = output.to_owned();
+            fleet.step();
+            assert_eq!(fleet.said.contains("worse"), is_called_worse, "{}", fleet.said);
+            fleet.warm("b0", Severity::Passing);
+        }
+        assert!(fleet.finish().is_success());
     }
 }
 
