@@ -349,6 +349,18 @@ fn a_large_node_that_changes_all_the_time_ends_in_its_last_state() {
 }
 
 #[test]
+fn a_board_that_joins_within_ten_minutes_has_no_entry_for_its_wait() {
+    for (joined, entries) in [(700, 0), (701, 1)] {
+        let mut site = Site::default();
+        site.register(100, json!({"Node": "oven", "Check": Awaited::First.check()})).pass(100);
+        assert_eq!(site.lines("oven"), ["100-0 oven warning never joined: it was provisioned, but has never joined"]);
+        site.check(joined, "oven", "serfHealth", "passing", "").pass(joined + 5);
+        assert_eq!(site.lines("oven").len(), entries);
+        assert_eq!(site.times("oven"), (5000, 0));
+    }
+}
+
+#[test]
 fn restarts_updates_and_a_replacement_are_recorded_and_only_unplanned_restarts_are_a_problem() {
     let mut site = Site::default();
     let meta = |start: &str, release: &str, update: &str| json!({"board": "b", "lictor-start": start, "release": release, "update": update});
@@ -365,7 +377,6 @@ fn restarts_updates_and_a_replacement_are_recorded_and_only_unplanned_restarts_a
     assert_eq!(
         site.lines("oven"),
         [
-            "90-100 oven warning never joined: it was provisioned, but has never joined",
             "110-110 oven passing restart: update",
             "120-120 oven passing OTA update: release 7 has replaced release 0",
             "130-130 oven passing restart: update",

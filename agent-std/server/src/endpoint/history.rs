@@ -15,6 +15,8 @@ use super::{timelines::Period, *};
 const MOST: usize = 5000;
 /// If no leader is known to have recorded for longer than this, the present is unknown.
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+/// Time enough to flash a board and to switch it on.
+const INSTALLATION: Duration = Duration::from_secs(10 * 60);
 /// A shorter gap, in milliseconds, is not drawn in the chart. An election would make a quarter of an hour unknown.
 pub(super) const CHARTED_GAP: u64 = 60_000;
 
@@ -93,6 +95,7 @@ pub fn select(
     let is_wanted = |record: &Record, entry: &StoredEntry<&str>| match (scope, record.scope) {
         // A gap that only separates two stretches.
         _ if entry.what == EntryType::Unknown && timeline.shown(entry.start) == timeline.shown(entry.end) => false,
+        _ if is_installation(entry) => false,
         // No node shows that a service is lost.
         (Scope::Cluster, Scope::Service) => entry.is_open(),
         // The removal of a node is news once.
@@ -156,6 +159,15 @@ pub fn select(
         history.timelines.push(period.timeline_of(subject));
     }
     Some(history)
+}
+
+/// Whether an entry is only the usual wait between adding a board or device and its first sign of life. It stays stored, because
+/// that time must not count as available.
+fn is_installation(entry: &StoredEntry<&str>) -> bool {
+    entry.effect == Effect::Unknown
+        && !entry.is_open()
+        && entry.end.since(entry.start) <= INSTALLATION
+        && entry.kind == ProblemKind::NeverJoined.name()
 }
 
 /// Applies the filter of a request.
