@@ -46,7 +46,7 @@ pub(super) const SPEC: Spec = Spec {
                 flags::text("until", "time", {
                     "A duration such as 2h or 3d, or a local time such as 18:00, monday or \"2027-01-04 8:00\"."
                 }),
-                flags::text("reason", "text", "Why it is silenced, for those who see it later."),
+                flags::text("reason", "text", "Why it is silenced, for those who see it later. It is optional."),
                 flags::switch("end", "End the silence with this node, service and problem now."),
             ])
         },
@@ -102,8 +102,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         client.delete(PATH, &query).map_err(|error| explain("Error ending the silence", error))?;
         format!("Ended the silence of {target}")
     } else {
-        let until = flags::value(matches, "until").filter(|_| !silence.reason.is_empty());
-        let until = until.ok_or_else(|| "Pass -until and -reason, such as -until=2h -reason=repair".to_owned())?;
+        let until = flags::value(matches, "until").ok_or_else(|| "Pass -until, such as -until=2h".to_owned())?;
         let now = unix_millis();
         silence.until = local_time::parse("until", until, Direction::Future)?;
         let body = serde_json::to_vec(&silence).map_err(|error| error.to_string())?;

@@ -148,7 +148,6 @@ fn check_limits(silence: &Silence, now: u64) -> Result<(), String> {
     Err(match () {
         () if names.iter().all(|name| name.is_empty()) => "name a node, a site, a service or a problem".to_owned(),
         () if names.iter().any(|name| name.len() > MAX_NAME) => format!("a name has more than {MAX_NAME} bytes"),
-        () if reason.trim().is_empty() => "a silence needs a reason".to_owned(),
         () if reason.len() > MAX_REASON => format!("the reason has more than {MAX_REASON} bytes"),
         () if reason.contains(is_unprintable) => "the reason must be one line of text".to_owned(),
         () if *until <= now => "its end is in the past, by the leader's clock".to_owned(),

@@ -125,7 +125,6 @@ fn a_silence_that_could_never_cover_anything_is_refused() {
         (silence(["pi", "", "check:"]), "no kind of problem there"),
         (silence(["", "", "no-leader"]), "cannot be silenced"),
         (silence(["", "", "no leader"]), "cannot be silenced"),
-        (Silence { reason: " ".into(), ..pi() }, "needs a reason"),
         (Silence { reason: "a\u{1b}[2J".into(), ..pi() }, "one line"),
         (Silence { until: 1, ..pi() }, "in the past"),
         (Silence { until: u64::MAX, ..pi() }, "a year"),
