@@ -25,6 +25,8 @@ const ROWS: usize = 30;
 const VERSIONS: usize = 10;
 /// A longer cause loses its middle, because errors often end with what matters. `-format=json` has more.
 const CAUSE: usize = 160;
+/// The cause of `no answer` if gossip has found it, which knows no more.
+const UNREACHABLE: &str = "the other members do not reach it: check its power and its network";
 
 /// What the agent has answered.
 pub(super) struct Shown<'a> {
@@ -181,6 +183,9 @@ fn some_of(names: &[impl Borrow<str>], count: usize) -> String {
 
 /// The output on one line.
 fn cause(problem: &Problem<'_>) -> String {
+    if problem.kind == ProblemKind::Failed && problem.output.is_empty() {
+        return UNREACHABLE.to_owned();
+    }
     let text = match problem.output.split_once(". ") {
         Some((first, _)) if advice_follows(problem) => first,
         _ => problem.output,
