@@ -20,7 +20,7 @@ impl<F: NorFlash> StateKeeper<F> {
     #[inline(never)]
     pub fn open(&mut self, store: &mut Store<F>, settings: &Settings<'_>) -> SavedState {
         let Some(flash) = store.flash.take() else {
-            log!(warn, "nothing is saved: no flash that can be written");
+            log!(warn, "nothing is saved: new settings are on trial, or no flash can be written");
             return SavedState::default();
         };
         match StateStore::open(flash, store.keep.clone(), settings) {
