@@ -53,8 +53,8 @@ export const token = {
   /** @param {string} text @param {boolean} remember */
   set(text, remember) {
     token.forget();
-    // Messengers add curly quotes and invisible characters.
-    const secret = text.replace(/^[^!-~]+|[^!-~]+$/g, '');
+    // Messengers add curly quotes and invisible characters. If there is nothing else, it is a wrong token, and not none.
+    const secret = text.replace(/^[^!-~]+|[^!-~]+$/g, '') || text;
     if (secret) stored(() => (remember ? localStorage : sessionStorage).setItem(TOKEN, secret));
   },
   forget() {

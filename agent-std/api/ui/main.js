@@ -1,10 +1,11 @@
 // Opens the page for the current address, keeps its data up to date, and draws it. Start reading here.
 
-import { Failure, SILENCE, agent, applyTheme, call, chosen, isAnonymous, onTokenChange, token } from './api.js';
+import { Failure, SILENCE, agent, applyTheme, call, isAnonymous, onTokenChange } from './api.js';
 import { h, render } from './dom.js';
 import { shortcuts } from './keys.js';
 import { follow, isCrowded } from './live.js';
-import { announce, attempt, denials, logIn, manual, path } from './parts.js';
+import { expireMenu, menu, updateMenu } from './menu.js';
+import { announce, attempt, logIn, manual, path } from './parts.js';
 import { moment, say, span, titles } from './text.js';
 import { failed, notice } from './states.js';
 import { find, load, names } from './routes.js';
@@ -50,8 +51,8 @@ const TICK = 10_000;
 const LEADER = 2000;
 /** Milliseconds since the last contact with a leader that stand for “never”: a server has just started. */
 const NEVER = 1e11;
-/** Milliseconds after which the menu is checked again for boards, devices and the mesh. */
-const MENU = 60_000;
+/** Milliseconds after a change in which the leader has recorded it in the history. */
+const RECORDED = 2000;
 /** Milliseconds in which something can be undone. */
 const UNDO = 30_000;
 
@@ -65,11 +66,6 @@ let stop = () => {};
 let state = { received: 0, began: 0 };
 /** @type {string[]} */
 let datacenters = [];
-/** Pages that the menu only has if there is something on them. Most clusters have none of it. */
-const RARE = ['boards', 'devices', 'intentions'];
-const filled = new Set(RARE.filter((name) => chosen.get(name) === 'yes'));
-/** For which datacenter and token these pages were last counted, and when. */
-let probed = { key: '', at: 0 };
 /** What the agent knows about the servers while there is no leader. @type {{Since: number, Failed: string[]} | undefined} */
 let leaderless;
 /** Number of opened pages. It is the key of the main element, so each page begins with new elements. */
@@ -118,7 +114,7 @@ function open(keep, written) {
   if (page.path) {
     const own = page;
     let timer = 0;
-    const ask = async () => {
+    const ask = async (pause = own.every) => {
       clearTimeout(timer);
       try {
         const more = await own.more?.(state.answer?.value, view);
@@ -131,7 +127,8 @@ function open(keep, written) {
         if (error.status === 403) state.more = undefined;
         fail(error);
       }
-      if (own.every) timer = setTimeout(ask, own.every);
+      clearTimeout(timer);
+      if (own.every) timer = setTimeout(() => ask(), pause);
     };
     const end = follow(
       page.path,
@@ -140,12 +137,13 @@ function open(keep, written) {
         clockOffset = answer.date - Date.now();
         // Only the overview has this field. The settings may have changed since the page was loaded.
         agent.readOnly = answer.value?.ReadOnly ?? agent.readOnly;
+        const hasChanged = state.answer && (written || state.answer.index !== answer.index);
         Object.assign(state, { answer, received: Date.now(), failure: undefined });
         // These requests take as long as the one for the page's own data, so they are sent after it.
-        updateMenu(answer.value);
+        updateMenu(view, answer.value);
         const asks = own.more && (answer.value !== null || own.absent);
         if (!asks || own.early) draw();
-        if (asks) ask();
+        if (asks) ask(hasChanged ? RECORDED : own.every);
       },
       (failure) => {
         // The token may have been deleted, so the page must not go on showing what it has read. Only text that the user has not
@@ -163,37 +161,8 @@ function open(keep, written) {
     setTimeout(draw, LONG);
   } else {
     stop = () => {};
-    updateMenu();
+    updateMenu(view);
     draw();
-  }
-}
-
-/** Finds out which of the rare pages have content, and whether the token may silence alerts, also after a login or a failed request. @param {any} [data] of the page */
-function updateMenu(data) {
-  const note = (/** @type {string} */ name, /** @type {boolean} */ isFilled) => {
-    filled[isFilled ? 'add' : 'delete'](name);
-    chosen.set(name, isFilled ? 'yes' : '');
-  };
-  const kinds = data?.Kinds?.Counts;
-  if (kinds?.board) note('boards', true);
-  if (kinds?.sleeping || kinds?.mqtt) note('devices', true);
-  const key = `${view.dc} ${token.get()}`;
-  if (probed.key === key && Date.now() - probed.at < MENU) return;
-  const own = (probed = { key, at: Date.now() });
-  denials(view, [['on_call']]).then(([why]) => {
-    if (own !== probed || agent.cannotSilence === why) return;
-    agent.cannotSilence = why;
-    draw();
-  });
-  for (const name of RARE) {
-    read(`internal/ui/list/${name === 'intentions' ? 'mesh' : name}`, { limit: 1, stale: '1' }).then(({ Total: total, Enabled: enabled, Hidden: hidden }) => {
-      // An answer that ACLs have filtered does not prove that there is nothing.
-      if (own !== probed || (!total && hidden)) return;
-      note(name, total > 0 || enabled);
-      draw();
-    }, (error) => {
-      if (error.status !== 403) own.at = 0;
-    });
   }
 }
 
@@ -249,7 +218,7 @@ function identify(change) {
 function forget() {
   undo = undefined;
   agent.cannotSilence = '';
-  probed.at = 0;
+  expireMenu();
   open(false, true);
   readDatacenters();
 }
@@ -294,7 +263,7 @@ function header() {
     all.length > 1
       ? h('select', { 'aria-label': 'Datacenter', onchange: choose }, all.map((name) => h('option', { key: name, value: name, selected: name === view.dc }, name)))
       : h('strong', { class: 'dc' }, view.dc),
-    h('nav', { 'aria-label': 'Pages' }, entry('overview'), entry('services'), entry('nodes'), RARE.map((name) => (filled.has(name) || page.menu === name) && entry(name)), entry('history'), entry('alerts'), entry('kv'), (token.get() || page.menu === 'acls') && entry('acls')),
+    h('nav', { 'aria-label': 'Pages' }, menu(page.menu).map(entry)),
     h('form', { role: 'search', onsubmit: findAll }, h('input', { type: 'search', name: 'text', maxlength: 256, onfocus: suggest, placeholder: titles.search, 'aria-label': titles.search, autocomplete: 'off', role: 'combobox', 'aria-expanded': `${Boolean(results)}`, 'aria-controls': 'results', 'aria-autocomplete': 'list' }), results),
     h('span', { class: 'connection' }, agent.readOnly && h('span', { class: 'dim' }, say.readOnly, ' '), connection()),
     h('a', { href: link(['settings']), 'aria-current': page.menu === 'settings' && 'page' }, titles.settings),

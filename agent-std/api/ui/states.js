@@ -34,9 +34,13 @@ export function failed(failure, age, view, page) {
  */
 export const notice = (message, rest, below, key = 'failure') => h('div', { class: key === 'leader' ? 'notice alarm' : 'notice', key }, h('p', null, h('span', { role: 'alert' }, message), ' ', rest), below);
 
+/** Whether the servers do not know the token. Consul's API says that only in its text. @param {import('./api.js').Failure} failure */
+export const isUnknownToken = (failure) => failure.status === 403 && failure.message.includes('ACL not found');
+
 /** Says what to do if the agent refuses an answer. @param {import('./api.js').Failure} failure @param {import('./main.js').View} view */
-function forbidden({ message: text, right }, view) {
-  const message = text.includes('ACL not found') ? say.badToken : token.get() ? [say.forbidden, ' ', right ? say.lacks(right) : h('code', null, text)] : say.logIn;
+function forbidden(failure, view) {
+  const { message: text, right } = failure;
+  const message = isUnknownToken(failure) ? say.badToken : token.get() ? [say.forbidden, ' ', right ? say.lacks(right) : h('code', null, text)] : say.logIn;
   return notice(message, '', tokenField(view));
 }
 

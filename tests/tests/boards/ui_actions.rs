@@ -117,10 +117,11 @@ fn tokens_without_the_right_are_told_so(site: &Site) -> Result<()> {
         site.is_denied(label, "on_call:write or operator:write")?;
     }
     site.browser.log_in(&site.on_call)?;
-    site.is_denied("Remove", "acl:write")?;
-    site.browser.sees(&[
-        "Remove: This needs a token with the permission acl:write and node:write on oven and operator:write and key:write on lictor/revoked-boards/.",
-    ])?;
+    site.is_denied(
+        "Remove",
+        "acl:write and node:write on oven and operator:write and key:write on lictor/revoked-boards/",
+    )?;
+    assert!(!site.browser.text()?.contains("acl:write"));
     site.browser.is_usable("board-on-call")?;
     site.open("nodes/server-1")?;
     site.is_denied("Start maintenance", "node:write on server-1")?;
@@ -173,6 +174,7 @@ fn whoever_is_on_call_finds_and_restarts_a_board(site: &mut Site) -> Result<()> 
             site.ends("passing", "oven has restarted")
         })?;
         assert_eq!(site.start_of_board()?, start);
+        site.browser.sees(&["< 10 min", if is_failover { "2 restarts" } else { "1 restart" }])?;
     }
     site.browser.is_usable("board-restarted")
 }

@@ -1,6 +1,12 @@
 //! History, availability and silences in the web UI.
 
-use agent_tests::{Result, browser::Browser, http::list, secure_cluster::SecureCluster, wait};
+use agent_tests::{
+    Result,
+    browser::Browser,
+    http::{list, text},
+    secure_cluster::SecureCluster,
+    wait,
+};
 use serde_json::{Value, json};
 
 /// Text that would add an element if it were interpreted as markup.
@@ -35,6 +41,55 @@ fn is_usable(browser: &Browser, name: &str) -> Result<()> {
         browser.keep_picture(&format!("{name}-{width}"))?;
     }
     Ok(())
+}
+
+/// Logs in with wrong and restricted tokens, and silences the failing node `smoke` with two taps.
+fn on_call(cluster: &SecureCluster, browser: &Browser) -> Result<()> {
+    let open = |path: &str| browser.open(&cluster.servers[0].http, &format!("/ui/{path}"));
+    let menu_ends =
+        |end: &str| browser.wait(&format!("return document.querySelector('header nav').textContent.endsWith('{end}')"));
+    let log_in = |command: &[&str]| {
+        let token: Value = serde_json::from_str(&cluster.manage(command)?)?;
+        browser.log_in(text(&token, "SecretID"))
+    };
+    for (page, secret) in [("settings", "wrong"), ("dc1/overview", "ü")] {
+        open(page)?;
+        browser.log_in(secret)?;
+        browser.sees(&["No such token"])?;
+    }
+    cluster.manage(&["kv", "put", "app/port", "80"])?;
+    cluster.manage(&["acl", "policy", "create", "-name=app", r#"-rules=key_prefix "app/" { policy = "read" }"#])?;
+    log_in(&["acl", "token", "create", "-format=json", "-policy-name=app"])?;
+    menu_ends("AlertsKeys")?;
+    log_in(&["acl", "on-call", "-format=json", "alice"])?;
+    menu_ends("HistoryAlerts")?;
+
+    open("dc1/nodes/smoke")?;
+    browser.click("Silence")?;
+    browser.click("For 8 hours")?;
+    has_row(browser, "silences", &["all problems of smoke"])?;
+    let all = cluster.get("/v1/operator/silences")?;
+    let silence = list(&all).iter().find(|it| it["Node"] == "smoke").ok_or("no silence")?;
+    let [since, until] = ["Since", "Until"].map(|field| silence[field].as_u64().unwrap_or_default());
+    wait::check((until - since).abs_diff(8 * 3_600_000) < 60_000, || silence.to_string())
+}
+
+/// Draws a chart and a timeline that have two outages each. Real ones of that length would take hours.
+fn outages_are_unbroken(browser: &Browser) -> Result<()> {
+    let bars = browser.run_async(
+        "const base = document.querySelector('script[type=module]').src;
+         const names = ['dom.js', 'page/day.js', 'page/history.js'];
+         Promise.all(names.map((name) => import(new URL(name, base)))).then(([{ render }, { day }, { trend }]) => {
+           const none = [0, 0, 0, 0, 0, 0];
+           const numbers = { End: Date.now(), Slice: 900000, Critical: [1, 2, 1, 0, 1, 1], Warning: none, Unknown: none };
+           const row = { Timeline: 'dddudd', Availability: { Days: 1, Up: 1, Down: 5 } };
+           const place = document.createElement('div');
+           render(place, day(numbers, false, { local: {}, link: () => '/' }), trend(row));
+           const timeline = place.querySelector('.broken').getAttribute('d');
+           return [place.querySelectorAll('.critical').length, timeline.match(/M/g).length];
+         }).catch(String).then(arguments[0])",
+    )?;
+    wait::check(bars == json!([2, 2]), || bars.to_string())
 }
 
 fn morning_after() -> Result<()> {
@@ -131,6 +186,9 @@ fn morning_after() -> Result<()> {
     has_row(&browser, "problems", &["6 nodes", "silenced"])?;
     let of_row: Vec<Value> = list(&silences()?).iter().filter(|it| it[3] == "new cable").cloned().collect();
     assert_eq!(of_row, Vec::from_iter(lamps.iter().map(|lamp| json!([lamp, "", "Device", "new cable"]))));
+
+    on_call(&cluster, &browser)?;
+    outages_are_unbroken(&browser)?;
 
     // A removed board keeps its history.
     cluster.request("PUT", "/v1/catalog/deregister", r#"{"Node": "oven"}"#)?;

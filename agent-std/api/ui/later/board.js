@@ -2,6 +2,7 @@
 
 import { Failure, agent } from '../api.js';
 import { h } from '../dom.js';
+import { reported } from '../kinds.js';
 import { button, denials, dialog, isExpected } from '../parts.js';
 import { perform, reasons, told, until } from './actions.js';
 
@@ -11,6 +12,8 @@ import { perform, reasons, told, until } from './actions.js';
 const BLINK = 30;
 /** Milliseconds in which a board must register its new start, as for the command. */
 const COME_BACK = 120_000;
+/** Milliseconds in which its checks usually follow. */
+const REPORT = 5000;
 
 /** Finds out what the token may do, and returns a function that draws the buttons. @param {View} view @param {string} name */
 export default async function controls(view, name) {
@@ -23,7 +26,8 @@ export default async function controls(view, name) {
       ['Restart', unasked, async () => (await confirmed('Restart', told.restart(name))) && restart(view, name, data)],
       ['Remove', view.dc === agent.dc ? cannotRemove : told.otherDatacenter, async () => (await confirmed('Remove', told.remove(name, data.Checks.some(gossips)))) && remove(view, name)],
     ];
-    return { buttons: all.map(([label, why, click]) => button(label, why, click, view)), reasons: !agent.readOnly && reasons(all.map(([label, why]) => [label, why])) };
+    // The permissions for a removal fill three lines of a phone, so only that button itself names them.
+    return { buttons: all.map(([label, why, click]) => button(label, why, click, view)), reasons: !agent.readOnly && reasons([['Identify', unasked], ['Restart', unasked]]) };
   };
 }
 
@@ -52,6 +56,12 @@ const identify = (view, name) =>
 /** The number and the reason of a start. @param {string} [text] */
 const start = (text = '') => [text.split(' ')[0], text.split(' ').slice(1).join(' ')];
 
+/** Whether a check of a restarted board has a result, and no uptime from before. @param {import('../parts.js').Check} check */
+function isOfNewStart({ CheckID, Status, Output }) {
+  if (Status === 'critical' && !Output) return false;
+  return CheckID !== 'board' || ['0m', '1m', undefined].includes(reported(Output).uptime);
+}
+
 /** @param {View} view @param {string} name @param {any} data its node */
 const restart = (view, name, data) =>
   perform(view, async (progress) => {
@@ -71,6 +81,8 @@ const restart = (view, name, data) =>
     });
     if (!found) return ['critical', told.notBack(name, COME_BACK)];
     const text = told.restarted(name, performance.now() - began);
+    await until(REPORT, async () => (await view.read(`health/node/${encodeURIComponent(name)}`, { dc: view.dc })).every(isOfNewStart));
+    view.reload();
     return found[1] === 'requested' ? ['passing', text] : ['warning', text + told.otherReason(found[1])];
   });
 

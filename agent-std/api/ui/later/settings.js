@@ -2,8 +2,9 @@
 
 import { applyTheme, chosen, token } from '../api.js';
 import { h } from '../dom.js';
+import { menu } from '../menu.js';
 import { announce, manual, short } from '../parts.js';
-import { tokenField } from '../states.js';
+import { isUnknownToken, notice, tokenField } from '../states.js';
 import { say, titles } from '../text.js';
 import { keepSearches, searches } from '../page/lists.js';
 
@@ -22,7 +23,10 @@ export default function settings(view) {
     view.read('agent/self').then(({ Member }) => {
       view.local.open = Member.Tags.acls === '0';
       view.draw();
-    }, () => {});
+    }, (error) => {
+      view.local.isWrong = isUnknownToken(error);
+      view.draw();
+    });
   }
   const saved = ['services', 'nodes', 'boards', 'devices'].flatMap((kind) => searches(kind).map((text) => ({ kind, text })));
   const forget = (/** @type {{kind: string, text: string}} */ { kind, text }) => {
@@ -33,7 +37,7 @@ export default function settings(view) {
     title: titles.settings,
     menu: 'settings',
     draw: () => [
-      h('section', null, h('h2', null, 'Access'), h('p', null, token.get() ? say.hasToken(token.remembered()) : say.noToken), view.local.open ? [h('p', { class: 'notice' }, say.open), h('p', null, manual('security.md#tokens-and-policies', say.aboutAcls))] : h('p', null, h('a', { href: view.link([view.dc, 'acls']) }, 'Tokens, policies and roles')), tokenField(view)),
+      h('section', null, h('h2', null, 'Access'), h('p', null, token.get() ? say.hasToken(token.remembered()) : say.noToken), view.local.isWrong && notice(say.badToken), view.local.open ? [h('p', { class: 'notice' }, say.open), h('p', null, manual('security.md#tokens-and-policies', say.aboutAcls))] : menu().includes('acls') && h('p', null, h('a', { href: view.link([view.dc, 'acls']) }, 'Tokens, policies and roles')), tokenField(view)),
       h('fieldset', null, h('legend', null, 'Theme'), theme('', 'System'), theme('light', 'Light'), theme('dark', 'Dark')),
       h('fieldset', null, h('legend', null, 'Keyboard'), h('label', { class: 'check' }, h('input', { type: 'checkbox', checked: chosen.get('keys') !== 'off', onchange: (/** @type {any} */ event) => keep('keys', event.target.checked ? '' : 'off') }), ' ', say.oneKey)),
       saved.length > 0 && h('section', { key: 'saved' }, h('h2', null, 'Saved searches'), h('ul', null, saved.map((one) => h('li', { key: `${one.kind} ${one.text}`, class: 'bar-of-buttons' }, titles[one.kind], ': ', h('code', null, short(one.text)), h('button', { type: 'button', onclick: () => forget(one), 'aria-label': `Remove ${one.text}` }, 'Remove'))))),

@@ -11,9 +11,6 @@ const FIRST = 10;
 /** Minimum number of slices in the chart. */
 const FEWEST = 4;
 
-/** How much narrower bars are on each side, so that users who do not see the colours can tell them apart. @type {Record<string, number>} */
-const margins = { critical: 0.05, warning: 0.2, unknown: 0 };
-
 /** @typedef {{End: number, Begin?: number, Slice: number, Critical: number[], Warning: number[], Unknown: number[]}} Day */
 
 /** @param {Day} day @param {boolean} isPartial whether it may lack problems @param {import('../main.js').View} view */
@@ -44,9 +41,7 @@ export function day(day, isPartial, view) {
     view.draw();
   };
   const chosen = local.from === undefined ? -1 : count - Math.round((end - local.from) / slice);
-  // A few slices would make blocks instead of bars.
-  const wide = Math.min(1, count / 24);
-  const bar = (/** @type {number} */ at, /** @type {string} */ name, /** @type {number} */ below, /** @type {number} */ number) => number > 0 && h('rect', { key: `${name} ${at}`, class: name, x: at + 0.5 - wide * (0.5 - margins[name]), width: wide * (1 - 2 * margins[name]), y: most - below - number, height: number });
+  const belowWarnings = unknown.map((number, at) => number + critical[at]);
   return h(
     'section',
     { 'aria-labelledby': 'day', key: 'day' },
@@ -54,11 +49,32 @@ export function day(day, isPartial, view) {
     h(
       'div',
       { class: 'day' },
-      h('svg', { viewBox: `0 0 ${count} ${most}`, preserveAspectRatio: 'none', 'aria-hidden': 'true' }, critical.map((_, at) => [bar(at, 'unknown', 0, unknown[at]), bar(at, 'critical', unknown[at], critical[at]), bar(at, 'warning', unknown[at] + critical[at], warning[at])])),
+      h('svg', { viewBox: `0 0 ${count} ${most}`, preserveAspectRatio: 'none', 'aria-hidden': 'true' }, bars('unknown', unknown, [], most), bars('critical', critical, unknown, most), bars('warning', warning, belowWarnings, most)),
       h('input', { type: 'range', min: 0, max: count - 1, value: chosen < 0 ? worst : chosen, class: chosen < 0 ? 'unset' : undefined, 'aria-label': say.chooseTime, 'aria-valuetext': `${time(chosen < 0 ? worst : chosen)}: ${text(chosen < 0 ? worst : chosen)}`, oninput: (/** @type {any} */ event) => choose(Number(event.target.value)) }),
       h('div', { class: 'axis', 'aria-hidden': 'true' }, [0, 0.25, 0.5, 0.75].map((part) => h('span', { key: `${part}` }, hour(begins(part * count)))), h('span', { key: 'now' }, 'now')),
     ),
     chosen >= 0 && h('div', { key: 'then' }, h('p', null, h('strong', null, time(chosen)), ` ${text(chosen)} `, h('button', { type: 'button', class: 'quiet', onclick: () => choose(undefined) }, 'Close')), local.then && (local.then instanceof Error ? h('p', { class: 'notice' }, say.historyFailed, ' ', local.then.message) : entries(local.then, view, say.noEntriesThen, FIRST))),
     h('p', { key: 'more' }, more(chosen < 0 ? { since: '1d' } : { from: `${local.from}`, until: `${local.from + slice}` })),
   );
+}
+
+/**
+ * One bar for each unbroken time in which nodes had a status. Its height follows their number.
+ * @param {string} name the status @param {number[]} numbers of nodes in each slice @param {number[]} below of nodes that are drawn below them @param {number} height of the chart
+ */
+function bars(name, numbers, below, height) {
+  const all = [];
+  let top = [];
+  let bottom = [];
+  for (const [at, number] of numbers.entries()) {
+    if (!number) continue;
+    const floor = height - (below[at] ?? 0);
+    top.push(`${at},${floor - number}`, `${at + 1},${floor - number}`);
+    bottom.push(`${at},${floor}`, `${at + 1},${floor}`);
+    if (numbers[at + 1]) continue;
+    all.push(h('path', { key: `${name} ${at}`, class: name, d: `M${[...top, ...bottom.reverse()].join(' ')}z` }));
+    top = [];
+    bottom = [];
+  }
+  return all;
 }

@@ -15,6 +15,8 @@ const FIRST = 10;
 const PARTS = [['Up', 'done'], ['Down', 'broken'], ['Planned', 'planned'], ['Unknown', 'waits']];
 /** The letters of a timeline, each with its class and its height. The height is for users who do not see the colours. @type {[string, string, number][]} */
 const SLICES = [['d', 'broken', 16], ['w', 'troubled', 13], ['m', 'planned', 6], ['?', 'waits', 3], ['u', 'done', 10]];
+/** The room between two bars of a timeline, as a part of one letter's width. */
+const GAP = 0.25;
 
 /** Reads a history. A failure is returned, because the rest of the page is useful without it. @param {View} view @param {{node: string} | {service: string}} of */
 export const readHistory = (view, of) =>
@@ -55,11 +57,14 @@ export function entries(found, view, instead, first) {
   ];
 }
 
-/** A timeline with one bar for each letter, the oldest first. @param {string} letters @param {number} days */
+/** A timeline, the oldest letter first. Each letter for “up” is a tick, and any other unbroken state is one bar. @param {string} letters @param {number} days */
 function timeline(letters, days) {
   const present = SLICES.filter(([letter]) => letters.includes(letter));
   const label = `${say.days(days)} in ${letters.length} steps: ${present.map(([letter]) => `${letters.split(letter).length - 1} ${say.slices[letter]}`).join(', ')}`;
-  const bars = (/** @type {string} */ letter, /** @type {number} */ height) => [...letters].map((own, at) => (own === letter ? `M${at} 16h.72v-${height}h-.72z` : '')).join('');
+  const bars = (/** @type {string} */ letter, /** @type {number} */ height) => {
+    const runs = letters.matchAll(letter === 'u' ? /u/g : new RegExp(`[${letter}]+`, 'g'));
+    return [...runs].map((run) => `M${run.index} 16h${run[0].length - GAP}v-${height}H${run.index}z`).join('');
+  };
   return h('span', { class: 'timeline', role: 'img', title: label, 'aria-label': label }, h('svg', { viewBox: `0 0 ${letters.length} 16`, preserveAspectRatio: 'none' }, present.map(([letter, name, height]) => h('path', { key: name, class: name, d: bars(letter, height) }))));
 }
 

@@ -128,6 +128,12 @@ function problem(one, data, view) {
 function servers({ health: known, members }, remoteBoards, view) {
   const rows = (!view.frozen && known?.Servers) || members?.Rows.filter((/** @type {any} */ one) => one.Server).map((/** @type {any} */ one) => ({ ...one, Healthy: one.Alive })) || [];
   if (!rows.length) return null;
+  const notes = [
+    (members?.HeldBack ?? []).map((/** @type {any} */ one) => h('p', { key: one.Feature }, say.heldBack(one.Feature, one.Needs), ' ', nodeLinks(one.Servers, view))),
+    versions([members?.NodesByVersion ?? {}, remoteBoards ?? {}], view),
+  ];
+  // A single server that leads has nobody to be in sync with.
+  if (rows.length === 1 && rows[0].Healthy && !view.frozen) return notes;
   const last = Math.max(...rows.map((/** @type {any} */ one) => one.LastIndex ?? 0));
   const version = (/** @type {any} */ one) => members?.Rows.find((/** @type {any} */ member) => member.Name === one.Name)?.Version || one.Version;
   return h(
@@ -142,8 +148,7 @@ function servers({ health: known, members }, remoteBoards, view) {
       one.Leader || !one.LastContact || one.LastContact.startsWith('-') ? none() : LATE.test(one.LastContact) ? status('warning', one.LastContact.replace(/(\.\d)\d+/, '$1')) : h('span', { class: 'fixed' }, one.LastContact.replace(/\.\d+/, '')),
       one.LastIndex ? say.behind(last - one.LastIndex) : none(),
     ], { class: 'rows servers' }),
-    (members?.HeldBack ?? []).map((/** @type {any} */ one) => h('p', { key: one.Feature }, say.heldBack(one.Feature, one.Needs), ' ', nodeLinks(one.Servers, view))),
-    versions([members?.NodesByVersion ?? {}, remoteBoards ?? {}], view),
+    notes,
   );
 }
 

@@ -2,7 +2,7 @@
 
 import { Failure, agent } from '../api.js';
 import { h } from '../dom.js';
-import { action, attempt, button, dialog, firstRows, short, status, table } from '../parts.js';
+import { action, attempt, button, dialog, firstRows, none, short, status, table } from '../parts.js';
 import { exact, say } from '../text.js';
 
 /**
@@ -13,8 +13,11 @@ import { exact, say } from '../text.js';
  */
 
 const PATH = 'operator/silences';
-/** Milliseconds that the form suggests. */
-const SUGGESTED = 86_400_000;
+const HOUR = 3_600_000;
+/** The buttons that create a silence at once, with its length in milliseconds. */
+const LENGTHS = new Map([['For 1 hour', HOUR], ['For 8 hours', 8 * HOUR], ['For 1 day', 24 * HOUR], ['For 1 week', 7 * 24 * HOUR]]);
+/** Milliseconds that the field for another end suggests. */
+const SUGGESTED = 24 * HOUR;
 /** The servers' limit for a reason. */
 const REASON = 200;
 
@@ -70,14 +73,19 @@ export function silenceButton(choices, view, look) {
   const click = async () => {
     const values = { target: '0', until: localTime(view.now() + SUGGESTED), reason: '' };
     const field = (/** @type {keyof values} */ name) => ({ name, oninput: (/** @type {any} */ event) => (values[name] = event.target.value) });
+    // These buttons do not submit the form, so that Enter still takes the time in its field.
+    const length = (/** @type {string} */ label) => h('button', { type: 'button', key: label, onclick: (/** @type {any} */ event) => event.target.closest('dialog').close(label) }, label);
     const content = [
       h('p', null, say.aboutSilence),
       h('p', null, h('label', null, 'Silence ', h('select', { ...field('target'), class: 'wide' }, choices.map(({ label }, at) => h('option', { value: at }, label))))),
-      h('p', null, h('label', null, 'Until ', h('input', { ...field('until'), class: 'wide', type: 'datetime-local', required: true, value: values.until, min: localTime(view.now()) }))),
-      h('p', null, h('label', null, 'Reason ', h('input', { ...field('reason'), class: 'wide', required: true, maxlength: REASON, autocomplete: 'off' }))),
+      h('p', null, h('label', null, 'Reason (optional) ', h('input', { ...field('reason'), class: 'wide', maxlength: REASON, autocomplete: 'off' }))),
+      h('div', { class: 'lengths' }, [...LENGTHS.keys()].map(length)),
+      h('p', null, h('label', null, 'Or until ', h('input', { ...field('until'), class: 'wide', type: 'datetime-local', required: true, value: values.until, min: localTime(view.now()) }))),
     ];
-    if ((await dialog('Silence alerts', content, ['Silence', 'Cancel'])) !== 'Silence') return;
-    const common = { Until: new Date(values.until).getTime(), Reason: values.reason };
+    const pressed = await dialog('Silence alerts', content, ['Silence', 'Cancel']);
+    const lasts = LENGTHS.get(pressed);
+    if (!lasts && pressed !== 'Silence') return;
+    const common = { Until: lasts ? view.now() + lasts : new Date(values.until).getTime(), Reason: values.reason.trim() };
     const create = async () => {
       for (const target of choices[Number(values.target)].targets) await view.read(PATH, {}, { method: 'PUT', body: { ...target, ...common } });
     };
@@ -96,7 +104,7 @@ export function silences(all, view) {
     h('div', { class: 'card flush' }, firstRows(active, 'silences', view, (rows) => table('Silences', ['No alerts for', 'Until', 'Reason', h('span', { class: 'hidden' }, 'Action')], rows, (one) => JSON.stringify([one.Node, one.Service, one.Problem]), (one) => [
       short(covered(one)),
       [h('span', { class: 'unit' }, 'until '), h('time', { datetime: new Date(one.Until).toISOString() }, exact(one.Until))],
-      short(one.Reason),
+      one.Reason ? short(one.Reason) : none(),
       action('End silence', say.endSilence(covered(one)), () => view.read(PATH, { node: one.Node, service: one.Service, problem: one.Problem }, { method: 'DELETE' }), view, undefined, agent.cannotSilence),
     ], { class: 'rows silences' }))),
   );
@@ -106,5 +114,5 @@ export function silences(all, view) {
 export function silenceMark(all, field, row, view) {
   const own = all?.filter((one) => names(one[field] ?? '', row.Name, row.Site) && one.Until > view.now()) ?? [];
   const whole = own.find((one) => !one.Problem && !(one.Node && one.Service));
-  return own.length > 0 && h('span', { class: 'help', title: own.map((one) => `${covered(one)}: ${one.Reason}`).join('\n') }, status('maintenance', whole ? say.silenced : say.partlySilenced));
+  return own.length > 0 && h('span', { class: 'help', title: own.map((one) => covered(one) + (one.Reason && `: ${one.Reason}`)).join('\n') }, status('maintenance', whole ? say.silenced : say.partlySilenced));
 }
