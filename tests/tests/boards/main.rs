@@ -62,6 +62,8 @@ mod readme;
 mod released_firmware;
 #[cfg(feature = "long")]
 mod released_firmware_0_2;
+#[cfg(feature = "long")]
+mod released_firmware_0_3;
 mod remote_networks;
 mod rollouts;
 #[cfg(feature = "long")]

@@ -2,6 +2,7 @@
 //! today's server and commands, moves to a site, and updates itself. The sources come from git.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{self, Path},
     sync::Mutex,
@@ -16,7 +17,7 @@ use agent_tests::{
     gateway::Gateway,
     http::{list, text},
     pico::{self, Pico},
-    released::{self, V0_2},
+    released::{self, Release, V0_2},
     releases::Owner,
     secure_cluster::SecureCluster,
     subject::{self, Program},
@@ -41,21 +42,21 @@ struct Site {
     _switch: Switch,
 }
 
-/// Returns the ELF file of 0.2.0. It is built once, because a build writes files that an emulator may be reading.
-fn old_firmware() -> Result<&'static Path> {
-    static BUILT: Mutex<Option<&Path>> = Mutex::new(None);
+/// Returns the ELF file of a release. It is built once, because a build writes files that an emulator may be reading.
+fn old_firmware(release: Release) -> Result<&'static Path> {
+    static BUILT: Mutex<BTreeMap<&str, &Path>> = Mutex::new(BTreeMap::new());
     let mut built = BUILT.lock().unwrap();
-    if built.is_none() {
-        let folder = released::firmware(&released::sources(V0_2.commit, V0_2.commit)?, pico::NAME)?;
-        *built = Some(Box::leak(folder.join("default.elf").into_boxed_path()));
+    if !built.contains_key(release.commit) {
+        let folder = released::firmware(&released::sources(release.commit, release.commit)?, pico::NAME)?;
+        built.insert(release.commit, Box::leak(folder.join("default.elf").into_boxed_path()));
     }
-    Ok(built.unwrap())
+    Ok(built[release.commit])
 }
 
 impl Site {
-    /// Starts a server and a board, with nothing but 0.2.0.
-    fn start(firmware: &'static Path, flags: &[&str]) -> Result<Self> {
-        let mut cluster = SecureCluster::start_program(&V0_2.program()?, 1)?;
+    /// Starts a server and a board, with nothing but that release.
+    fn start(release: Release, firmware: &'static Path, flags: &[&str]) -> Result<Self> {
+        let mut cluster = SecureCluster::start_program(&release.program()?, 1)?;
         // An emulated board may answer late if the machine is busy.
         cluster.servers[0].set(&json!({"gossip_lan": {"probe_interval": "3s", "probe_timeout": "2s"}}))?;
         cluster.servers[0].set(&json!({"limits": {"rpc_handshake_timeout": "60s"}}))?;
@@ -124,7 +125,7 @@ impl Site {
         })
     }
 
-    /// Sends the board the image that today's command has written.
+    /// Sends the board its latest image.
     fn configure(&self) -> Result<()> {
         let key = format!("-key={}", self.owner.key().display());
         self.cluster
@@ -139,26 +140,32 @@ impl Site {
             fs::copy(firmware.with_extension(end), folder.join("default").with_extension(end))?;
         }
         let release = self.owner.sign(pico::NAME, 1, &folder)?;
-        self.cluster.manage(&["device", "update", "-site=acme", "-watch=5s", &release.display().to_string()])?;
+        let said =
+            self.cluster.manage(&["device", "update", "-site=acme", "-watch=5s", &release.display().to_string()])?;
+        println!("{said}");
+        wait::check(said.contains("on trial") && !said.contains("worse"), || said)?;
         let running = self.meta("release")?;
         wait::check(running == "1", || format!("it runs release {running:?}"))
     }
 }
 
-fn follows_the_upgrade(flags: &[&str]) -> Result<()> {
+/// The `flags` of a release that has sites must name the site `acme`.
+pub fn follows_the_upgrade(release: Release, flags: &[&str]) -> Result<()> {
     pico::install()?;
-    let old = old_firmware()?;
+    let old = old_firmware(release)?;
     let new = firmware::built(pico::NAME, &[]);
-    let mut site = Site::start(old, flags)?;
-    site.is_healthy(V0_2.version)?;
+    let mut site = Site::start(release, old, flags)?;
+    site.is_healthy(release.version)?;
 
     site.upgrade_server()?;
-    site.bind_site()?;
+    if release == V0_2 {
+        site.bind_site()?;
+    }
     site.obeys(old)?;
-    site.is_healthy(V0_2.version)?;
+    site.is_healthy(release.version)?;
     site.is_at_the_site()?;
     site.configure()?;
-    site.is_healthy(V0_2.version)?;
+    site.is_healthy(release.version)?;
     site.is_at_the_site()?;
 
     site.update(new)?;
@@ -168,10 +175,10 @@ fn follows_the_upgrade(flags: &[&str]) -> Result<()> {
 
 #[test]
 fn a_gossiping_board_works_with_a_new_server_and_updates_itself() -> Result<()> {
-    follows_the_upgrade(&[])
+    follows_the_upgrade(V0_2, &[])
 }
 
 #[test]
 fn a_remote_board_works_with_a_new_server_and_updates_itself() -> Result<()> {
-    follows_the_upgrade(&["-remote", "-heartbeat=10s"])
+    follows_the_upgrade(V0_2, &["-remote", "-heartbeat=10s"])
 }

@@ -1,11 +1,12 @@
 //! A secure cluster of 0.2.0 or 0.3.0 with boards, a history, silences and open alerts is upgraded server by server under writes, and
 //! loses none of them. While the versions are mixed, the leader changes from an old server to a new one and back, and each
-//! sends a snapshot to a server of the other version.
+//! sends a snapshot to a server of the other version. The cluster of 0.3.0 also has sites and watched addresses.
 //!
-//! The boards run today's firmware with settings of that release. `released_firmware_0_2` has the firmware of 0.2.0.
+//! The boards run today's firmware with settings of that release. `released_firmware_0_2` and `_0_3` have the old firmware.
 
 mod alerts;
 mod history;
+mod watched;
 
 use std::{fs, path::Path, time::Duration};
 
@@ -23,7 +24,7 @@ use agent_tests::{
 };
 use serde_json::{Value, json};
 
-use self::{alerts::Alerts, history::History};
+use self::{alerts::Alerts, history::History, watched::Watched};
 
 /// A remote board fails after 70 s, and a board waits up to half a minute after a failed call.
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -48,6 +49,7 @@ const BOARDS: [(&str, &str); 5] =
 /// | `heater` | fails, and was silenced after its alert |
 /// | `fan`, `vent`, `nas` | fail under a silence of the node, the service and the check |
 /// | `mill` | has lost its service, with an alert |
+/// | `printer`, `camera` | watched addresses, of which the second fails, with an alert |
 /// | `bell-N` | fails and recovers in stage N |
 struct Site {
     release: Release,
@@ -55,6 +57,8 @@ struct Site {
     alerts: Alerts,
     history: History,
     silences: Value,
+    /// 0.2.0 has no command for them.
+    watched: Option<Watched>,
     /// How often everything has been checked.
     stage: u32,
     running: Vec<Board>,
@@ -81,6 +85,7 @@ impl Site {
             alerts,
             history: History::default(),
             silences: Value::Null,
+            watched: None,
             stage: 0,
             running: Vec::new(),
             dead: Vec::new(),
@@ -95,10 +100,14 @@ impl Site {
 
     /// Brings the nodes into their states, with the commands of the old release.
     fn populate(&mut self) -> Result<()> {
-        self.cluster().provision("gate", &["-remote", "-heartbeat=10s", LABEL])?;
+        let (of_gate, acme, bolt): (_, &[&str], &[&str]) = match self.release {
+            V0_2 => (LABEL, &[], &[]),
+            _ => ("-site=acme", &["-site=acme"], &["-site=bolt"]),
+        };
+        self.cluster().provision("gate", &["-remote", "-heartbeat=10s", of_gate])?;
         self.cluster().provision("drawer", &[])?;
-        self.cluster().provision("oven", &[])?;
-        self.cluster().provision("pump", &["-remote", "-heartbeat=10s"])?;
+        self.cluster().provision("oven", bolt)?;
+        self.cluster().provision("pump", &[&["-remote", "-heartbeat=10s"], acme].concat())?;
         self.cluster().provision("fridge", &[LABEL])?;
         for name in ["gate", "fridge"] {
             let mut board = self.start_board(name)?;
@@ -122,6 +131,9 @@ impl Site {
         self.silence("heater")?;
         self.write("/v1/catalog/deregister", &json!({"Node": "mill", "ServiceID": "mill"}))?;
         self.alerts.expect(&["mill"], "firing, removed")?;
+        if self.release != V0_2 {
+            self.watched = Some(Watched::register(&self.upgrade.cluster, &mut self.alerts)?);
+        }
         self.silences = self.cluster().get("/v1/operator/silences")?;
         wait::check(list(&self.silences).len() == 4, || self.silences.to_string())
     }
@@ -182,6 +194,9 @@ impl Site {
 
         self.history.is_kept(&self.upgrade.cluster, &bell)?;
         self.has_boards()?;
+        if let Some(watched) = &self.watched {
+            watched.are_kept(self.cluster())?;
+        }
         for server in &self.cluster().servers {
             let silences = server.request("GET", "/v1/operator/silences?stale", &self.cluster().token, "")?;
             wait::check(silences == self.silences, || format!("{} has the silences {silences}", server.name))?;
@@ -210,6 +225,12 @@ impl Site {
         for name in ["oven", "pump"] {
             self.finds(name)?;
             wait::until(&format!("{name} to obey"), TIMEOUT, || self.cluster().manage(&["device", "identify", name]))?;
+        }
+        if self.release != V0_2 {
+            for (name, site) in [("oven", "bolt"), ("pump", "acme"), ("gate", "acme")] {
+                let node = self.cluster().get(&format!("/v1/catalog/node/{name}"))?;
+                wait::check(node["Node"]["Meta"]["site"] == site, || node.to_string())?;
+            }
         }
         let node = self.cluster().get("/v1/catalog/node/fridge")?;
         wait::check(text(&node["Node"]["Meta"], "site") == "attic", || node.to_string())
@@ -258,6 +279,9 @@ impl Site {
         }
         self.alerts.expect(&["fridge", "gate", "lamp", "heater", "mill"], "resolved")?;
         self.history.has_ended(&self.upgrade.cluster, &["fridge", "gate", "lamp", "heater", "mill", "drawer"])?;
+        if let Some(watched) = &self.watched {
+            watched.recover_and_move(&self.upgrade.cluster, &mut self.alerts)?;
+        }
         for selection in ["fan", "-service=vent", "-problem=disk"] {
             self.cluster().manage(&["silence", selection, "-end"])?;
         }

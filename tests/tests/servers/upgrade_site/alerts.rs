@@ -56,7 +56,12 @@ impl Alerts {
                 said.entry("all".to_owned()).or_default().push(text(&message, "title").to_owned());
             }
             for alert in list(&message["alerts"]) {
-                let subject = if text(alert, "node").is_empty() { text(alert, "kind") } else { text(alert, "node") };
+                let subject = match (text(alert, "node"), text(alert, "service")) {
+                    ("", _) => text(alert, "kind"),
+                    // An address that the server's agent watches.
+                    ("server-1", service) if !service.is_empty() => service,
+                    (node, _) => node,
+                };
                 let mut words = vec![text(&message, "status")];
                 words.extend(["removed", "missed"].into_iter().filter(|mark| alert[mark] == true));
                 let identity = IDENTITY.map(|field| text(alert, field).to_owned());

@@ -41,6 +41,10 @@ impl History {
         wait::until("the ends in the history", SETTLE_TIMEOUT, || {
             let entries = read(cluster, &cluster.servers[0])?;
             for earlier in self.entries.iter().filter(|entry| nodes.contains(&text(entry, "Node"))) {
+                if earlier["Kind"] == "never-joined" && find(&entries, earlier).is_err() {
+                    // The board has joined within its first minutes.
+                    continue;
+                }
                 let entry = find(&entries, earlier)?;
                 wait::check(entry["End"] != 0, || format!("it goes on: {entry}"))?;
             }
@@ -71,10 +75,14 @@ fn of<'a>(entries: &'a [Value], node: &str) -> impl Iterator<Item = &'a Value> {
     entries.iter().filter(move |entry| entry["Node"] == node)
 }
 
-/// Returns the server's own entries, without those about servers: a restart may count as a failure.
+/// Returns the server's own entries, without those about servers: a restart may count as a failure. Only old servers list
+/// the short wait before a board has joined.
 fn read(cluster: &SecureCluster, server: &Server) -> Result<Vec<Value>> {
     let history = server.request("GET", "/v1/health/history?stale&limit=5000", &cluster.token, "")?;
-    Ok(list(&history["Entries"]).iter().filter(|entry| !text(entry, "Node").starts_with("server-")).cloned().collect())
+    let mut entries = list(&history["Entries"]).to_vec();
+    entries.retain(|entry| !text(entry, "Node").starts_with("server-"));
+    entries.retain(|entry| entry["Kind"] != "never-joined" || entry["Node"] == "drawer");
+    Ok(entries)
 }
 
 fn find<'a>(entries: &'a [Value], earlier: &Value) -> Result<&'a Value> {
