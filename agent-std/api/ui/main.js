@@ -4,7 +4,7 @@ import { Failure, SILENCE, agent, applyTheme, call, isAnonymous, onTokenChange }
 import { h, render } from './dom.js';
 import { shortcuts } from './keys.js';
 import { follow, isCrowded } from './live.js';
-import { expireMenu, menu, updateMenu } from './menu.js';
+import { menu, resetMenu, updateMenu } from './menu.js';
 import { announce, attempt, logIn, manual, path } from './parts.js';
 import { moment, say, span, titles } from './text.js';
 import { failed, notice } from './states.js';
@@ -218,7 +218,7 @@ function identify(change) {
 function forget() {
   undo = undefined;
   agent.cannotSilence = '';
-  expireMenu();
+  resetMenu();
   open(false, true);
   readDatacenters();
 }

@@ -1,7 +1,7 @@
 // Decides which pages the menu has: those that the token may use, and the rare ones only if there is something on them.
 
 import { Failure, agent, chosen, token } from './api.js';
-import { denials } from './parts.js';
+import { knownDenials } from './parts.js';
 
 /** @typedef {import('./main.js').View} View */
 
@@ -20,9 +20,11 @@ let probed = { key: '', at: 0 };
 /** The names of the menu's pages. @param {string} [current] the open page, which it always has */
 export const menu = (current) => PAGES.filter((name) => !OPTIONAL.includes(name) || shown.has(name) || name === current);
 
-/** Makes the next update ask the agent again. */
-export function expireMenu() {
-  probed.at = 0;
+/** Forgets what the former token could use. */
+export function resetMenu() {
+  probed = { key: '', at: 0 };
+  if (!agent.hasAcls) return;
+  for (const name of ['intentions', 'kv', 'acls']) note(name, false);
 }
 
 /** @param {string} name @param {boolean} isShown */
@@ -55,8 +57,14 @@ export async function updateMenu(view, data) {
   // An answer that ACLs have filtered does not prove that there is nothing.
   for (const name of ['boards', 'devices']) probe(name, name, (answer) => answer.Total > 0 || (answer.Hidden && shown.has(name)));
 
-  const [cannotSilence, noAcls, noKeys, noIntentions] = await denials(view, [['on_call']], [['acl', '', 'read']], [['key', '', 'read']], [['intention', '*', 'read']]);
+  const denied = await knownDenials(view, [['on_call']], [['acl', '', 'read']], [['key', '', 'read']], [['intention', '*', 'read']]);
   if (own !== probed) return;
+  if (!denied) {
+    // The menu stays as it is until the agent answers.
+    own.at = 0;
+    return;
+  }
+  const [cannotSilence, noAcls, noKeys, noIntentions] = denied;
   agent.cannotSilence = cannotSilence;
   note('acls', Boolean(token.get()) && !noAcls);
   // A token that may not read all keys may still read some.

@@ -417,13 +417,18 @@ async function explain(label, why, view, isDenied) {
  * Returns for each action why the token may not do it. The text is empty if it may, or if that is not known.
  * @param {import('./main.js').View} view @param {string[][][]} actions each with its resources, their names, and the access unless that is `write`
  */
-export async function denials(view, ...actions) {
+export const denials = async (view, ...actions) => (await knownDenials(view, ...actions)) ?? actions.map(() => '');
+
+/** As `denials`, but null if the agent has not answered. @param {import('./main.js').View} view @param {string[][][]} actions */
+export async function knownDenials(view, ...actions) {
+  if (!agent.hasAcls || agent.readOnly) return actions.map(() => '');
   const body = actions.flat().map(([Resource, Segment = '', Access = 'write']) => ({ Resource, Segment, Access }));
   // A failed request does not enable what was denied before.
   const known = (view.local.rights ??= {});
   const key = JSON.stringify(body);
-  if (agent.hasAcls && !agent.readOnly) known[key] = await view.read('internal/acl/authorize', {}, { method: 'POST', body }).catch(() => known[key]);
-  const answers = [...(known[key] ?? [])];
+  known[key] = await view.read('internal/acl/authorize', {}, { method: 'POST', body }).catch(() => known[key]);
+  if (!known[key]) return null;
+  const answers = [...known[key]];
   return actions.map((rights) => {
     const lacking = answers.splice(0, rights.length).filter((/** @type {any} */ one) => !one.Allow);
     return lacking.length ? say.lacks(lacking.map((/** @type {any} */ one) => say.right(one.Resource, one.Segment, one.Access)).join(' and ')) : '';

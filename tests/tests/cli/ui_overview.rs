@@ -186,7 +186,9 @@ fn a_site_shows_its_boards_and_devices() {
     // Problems come first, and each node counts once.
     browser.resize(1280, 985).unwrap();
     open("overview");
-    browser.sees(&["10 nodes", "HTTP /health", "battery=7", "Problems since", "Versions"]).unwrap();
+    browser
+        .sees(&["10 nodes", "HTTP /health", "battery=7", "Problems since", concat!(env!("CARGO_PKG_VERSION"), " on ")])
+        .unwrap();
     assert!(!browser.text().unwrap().contains("Server quorum"), "it is the only server");
     assert_eq!(browser.run("return document.querySelector('main h2').id").unwrap(), json!("problems"));
     let kinds = json!(["1 server", "5 boards", "2 sleeping devices", "1 MQTT device", "1 external node"]);
