@@ -5,6 +5,7 @@
 //! again whenever somebody has revoked it.
 
 use std::{
+    net::SocketAddr,
     path::Path,
     thread,
     time::{Duration, Instant},
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::{control, install, secrets, server::Server};
 use crate::cli::{
-    client::ClientError,
+    client::{Client, ClientError},
     cluster::folder::{self, MANAGEMENT},
     context::Context,
 };
@@ -47,12 +48,23 @@ pub(in crate::cli) fn start(context: &mut Context<'_>, server: &mut Server) -> R
         let deadline = Instant::now() + TIMEOUT;
         // If the token never works, `acl enable` says why.
         while client.read("/v1/acl/token/self", &[]).is_err() && Instant::now() < deadline {
+            // Only the leader's config file creates the token, and a grown cluster may have elected another server.
+            if follows(&client, server) {
+                bootstrap(context, server)?;
+                break;
+            }
             thread::sleep(POLL_INTERVAL);
         }
         install::delete(&server.master_dir().join(FILE))?;
         control::start(context, server)?;
     }
     Ok(was_started)
+}
+
+/// Whether another server is the leader.
+fn follows(client: &Client, server: &Server) -> bool {
+    let leader: String = client.get("/v1/status/leader", &[]).unwrap_or_default();
+    leader.parse::<SocketAddr>().is_ok_and(|leader| leader.ip() != server.record.address)
 }
 
 /// Whether the cluster certainly does not know the token in a file.
