@@ -30,6 +30,10 @@ use crate::{
 const STEP_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a problem must last before an alert, by default.
 const ALERT_DELAY: Duration = Duration::from_secs(30);
+/// The machine on which the reader runs `lictor setup`.
+const FIRST: &str = "server-1";
+/// The cluster directory there. Commands that are not on a page have it as `$CLUSTER`.
+const CLUSTER: &str = "/opt/home/.local/share/lictor/cluster";
 
 /// A block of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,10 +66,16 @@ pub enum Step {
     Starts(&'static [&'static str]),
     /// Writes the file to this path on these machines.
     Writes(&'static [&'static str], &'static str),
+    /// Saves the file with this name for server-1, in the cluster directory of `lictor setup`.
+    Saves(&'static str),
     /// Checks that an agent on this machine would accept the file as a part of its settings.
     IsValid(&'static str),
     /// The command or file is not used here, for this reason.
     Skips(&'static str),
+    /// Not on the page: installs the package on these machines, for a reader with `sudo`.
+    HasPackage(&'static [&'static str]),
+    /// Not on the page: installs the package on server-1, and runs `sudo lictor setup` there. Guides start with this.
+    SetUp,
     /// Not on the page: stops what began with these words, as Ctrl-C does.
     Stops(&'static str),
     /// Not on the page: runs a command on these machines, in place of one that was skipped.
@@ -80,8 +90,11 @@ pub enum Step {
 
 impl Step {
     fn is_printed(self) -> bool {
-        use Step::{Instead, Restarts, ShowsInstead, StartsInstead, Stops};
-        !matches!(self, Instead(..) | Restarts(_) | ShowsInstead(..) | StartsInstead(..) | Stops(_))
+        use Step::{HasPackage, Instead, Restarts, SetUp, ShowsInstead, StartsInstead, Stops};
+        !matches!(
+            self,
+            HasPackage(_) | SetUp | Instead(..) | Restarts(_) | ShowsInstead(..) | StartsInstead(..) | Stops(_)
+        )
     }
 }
 
@@ -164,22 +177,23 @@ pub struct Part {
     pub steps: &'static [(&'static str, Step)],
 }
 
-/// "Your first service", for every program that can be an agent.
+/// "Your first service". Its steps after the first also work with `lictor agent -dev`.
 pub const FIRST_SERVICE: Part = Part {
     page: "docs/first-service.md",
     heading: "",
     machines: &["server-1"],
     steps: &[
-        ("lictor agent -dev", Step::Starts(&["server-1"])),
+        ("", Step::SetUp),
         ("python3", Step::Starts(&["server-1"])),
         ("{", Step::Writes(&["server-1"], "web.json")),
         ("lictor services register", Step::Shows("server-1", "Registered service: web")),
-        ("dig", Step::Shows("server-1", "127.0.0.1")),
+        ("dig", Step::Shows("server-1", ".0.0.1")),
         ("dig", Step::Shows("server-1", "8080")),
         ("curl", Step::Shows("server-1", "\"passing\"")),
         ("", Step::Stops("python3")),
         ("dig", Step::ShowsNothing("server-1")),
         ("", Step::Instead(&["server-1"], "curl --fail http://127.0.0.1:8500/ui/")),
+        ("lictor services deregister", Step::Shows("server-1", "Deregistered service: web")),
     ],
 };
 
@@ -277,6 +291,12 @@ fn take(all: &mut BTreeMap<String, Machine>, text: &str, output: &str, step: Ste
         Step::Runs(names) => each(names, &mut |machine| machine.run(text)),
         Step::Starts(names) => each(names, &mut |machine| machine.start(text)),
         Step::Writes(names, path) => each(names, &mut |machine| machine.write(path, text)),
+        Step::Saves(file) => each(&[FIRST], &mut |machine| machine.write(&format!("{CLUSTER}/{FIRST}/{file}"), text)),
+        Step::HasPackage(names) => each(names, &mut Machine::install_package),
+        Step::SetUp => each(&[FIRST], &mut |machine| {
+            machine.install_package()?;
+            machine.run("sudo lictor setup")
+        }),
         Step::IsValid(name) => each(&[name], &mut |machine| {
             machine.write("part/a.hcl", "data_dir = \"/var/lib/lictor\"\nbind_addr = \"10.0.0.1\"\n")?;
             machine.write("part/b.hcl", text)?;
@@ -291,6 +311,11 @@ fn take(all: &mut BTreeMap<String, Machine>, text: &str, output: &str, step: Ste
         Step::Stops(words) => all.values_mut().try_for_each(|machine| machine.stop(words)),
         Step::Skips(_) => Ok(()),
     }
+}
+
+/// Whether a command is only `cd DIRECTORY`.
+fn is_change_of_directory(text: &str) -> bool {
+    text.strip_prefix("cd ").is_some_and(|rest| !rest.contains(char::is_whitespace))
 }
 
 impl Machine {
@@ -325,6 +350,12 @@ impl Machine {
         Ok(machine)
     }
 
+    fn install_package(&mut self) -> Result<()> {
+        use stand_ins::{PACKAGE, SYSTEMD, USE_WRAPPERS, USERS};
+        let cluster = format!("export CLUSTER={CLUSTER}");
+        [SYSTEMD, PACKAGE, USERS, USE_WRAPPERS, &cluster].into_iter().try_for_each(|command| self.run(command))
+    }
+
     fn command(&self, text: &str) -> Command {
         let mut command = self.host.command("unshare");
         let path = std::env::var("PATH").unwrap_or_default();
@@ -351,7 +382,7 @@ impl Machine {
         }
         let (succeeded, out, err) = self.output(text)?;
         wait::check(succeeded, || format!("{out}{err}"))?;
-        if text.starts_with("export ") {
+        if text.starts_with("export ") || is_change_of_directory(text) {
             self.exports += &format!("{text}\n");
         }
         Ok(())

@@ -93,6 +93,7 @@ mod tests {
 
 The agent reads the config files given by `-config-file` and `-config-dir`: HCL (`.hcl`) or JSON (`.json`), alphabetically within a
 directory. Later values override earlier ones, and lists are appended. The packaged service reads `/etc/consul.d`, then `/etc/lictor`.
+After `lictor setup`, [edit the files in the cluster directory](change-a-setting.md), not there.
 
 `lictor validate /etc/lictor` checks the files; pass all that the agent reads. `lictor reload` applies changes and lists those that need
 a restart. It skips and reports invalid services and checks, and then exits with 1.

@@ -37,10 +37,20 @@ esac
 END
 chmod 755 /usr/local/bin/systemctl"#;
 
+/// What the package `lictor` does when it is installed.
+pub const PACKAGE: &str = concat!(
+    "set -e; useradd --system --home-dir /var/lib/lictor lictor
+    install -d -m 750 -g lictor /etc/lictor
+    install -d /etc/consul.d /etc/systemd/system
+    cp ",
+    env!("CARGO_MANIFEST_DIR"),
+    "/../packaging/*.service /etc/systemd/system"
+);
+
 /// The users `reader` and `other`. From now on, `lictor` runs as `reader`, unless `sudo` or root's services call it.
 /// `as USER COMMAND` runs a command as that user.
 pub const USERS: &str = r#"set -e
-useradd --home-dir /opt/home reader && chown reader: /opt/home
+useradd --home-dir /opt/home reader && chown reader: /opt/home /opt/work
 useradd --home-dir /opt/other other && install -d -o other /opt/other
 mkdir -p /opt/wrappers && cd /opt/wrappers
 cat > as <<'END'
@@ -49,7 +59,7 @@ user=$1; shift
 exec setpriv --reuid="$user" --regid="$user" --clear-groups env HOME="$(getent passwd "$user" | cut -d: -f6)" PATH="${PATH#*:}" "$@"
 END
 printf '#!/bin/sh\nexec as reader lictor "$@"\n' > lictor
-printf '#!/bin/sh\nexec env HOME=/root SUDO_USER=reader PATH="${PATH#*:}" "$@"\n' > sudo
+printf '#!/bin/sh\nif [ "$1" = -u ]; then shift; exec as "$@"; fi\nexec env HOME=/root SUDO_USER=reader PATH="${PATH#*:}" "$@"\n' > sudo
 chmod 755 as lictor sudo"#;
 
 /// Puts the programs of [`USERS`] in front of all others.

@@ -107,6 +107,34 @@ fn the_example_builds_with_cmake_and_joins() {
 }
 
 #[test]
+fn the_guide_works_as_printed() {
+    use agent_tests::pages::{
+        Part,
+        Step::{Instead, Runs, SetUp, Shows, Skips, Starts},
+    };
+    const ONE: &[&str] = &["server-1"];
+    const FIRMWARE: &str = "the firmware of the other tests does the same";
+    let steps = vec![
+        ("", SetUp),
+        ("", Instead(ONE, format!("cp {} lictor-c-{}.tar.gz", FILES.0.display(), env!("CARGO_PKG_VERSION")).leak())),
+        ("static char memory", Skips(FIRMWARE)),
+        ("tar", Runs(ONE)),
+        ("cd", Runs(ONE)),
+        ("", Instead(ONE, "chown reader .")),
+        ("cmake", Runs(ONE)),
+        ("cmake", Runs(ONE)),
+        ("lictor device provision", Runs(ONE)),
+        ("ADDRESS=127.0.0.2", Starts(ONE)),
+        ("dig", Shows("server-1", "127.0.0.2")),
+        ("lictor device list", Shows("server-1", "passing")),
+        ("set(LICTOR_PORT", Skips(FIRMWARE)),
+        ("#include", Skips(FIRMWARE)),
+        ("__attribute__", Skips("the test `c_library` makes these calls")),
+    ];
+    Part { page: "docs/c-library.md", heading: "", machines: ONE, steps: steps.leak() }.follow(&[]).unwrap();
+}
+
+#[test]
 fn the_libraries_are_small_and_have_nothing_else() {
     let archive = unpack().unwrap();
     let mut figures = String::new();

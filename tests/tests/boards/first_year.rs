@@ -193,14 +193,14 @@ fn failed_backup(home: &mut Household) -> Result<()> {
 fn dead_card(home: &mut Household, packages: &Path) -> Result<()> {
     let (inventory, old_token) = (home.inventory()?, home.pi.read("old-token")?);
     home.pi.run("sudo systemctl start lictor-backup")?;
-    home.follow("docs/single-server.md", Some("Keep a copy of the backups"))?;
+    home.follow("docs/backups.md", Some("Keep a copy of the backups"))?;
     let copy = home.pi.read("lictor-backup.tar")?;
 
     home.replace_machine(packages)?;
     home.pi.write("lictor-backup.tar", copy)?;
     home.pi.write("old-token", old_token)?;
     home.follow("docs/tutorial.md", Some("Before you start"))?;
-    home.follow("docs/single-server.md", Some("Restore"))?;
+    home.follow("docs/restore.md", None)?;
     home.recovers()?;
     home.has_inventory(&inventory)?;
     home.pi.prints("systemctl is-active lictor-backup.timer", "active")?;

@@ -2,11 +2,10 @@
 
 use agent_tests::pages::{
     Part, Step,
-    Step::{Instead, ShowsInstead, StartsInstead},
-    stand_ins::{SYSTEMD, USE_WRAPPERS, USERS},
+    Step::{HasPackage, Instead, ShowsInstead, StartsInstead},
 };
 
-use crate::tutorial::install_files;
+use crate::tutorial::install_firmware;
 
 const ONE: &[&str] = &["server-1"];
 
@@ -101,7 +100,7 @@ const NOTHING_IS_LEFT: &str = "! { lictor acl token list; lictor acl policy list
 
 /// Runs the steps on a machine with the packages.
 fn on_a_machine(steps: &[Step]) {
-    let before = [SYSTEMD, install_files(), USERS, USE_WRAPPERS, FAILS, OWN].map(|command| Instead(ONE, command));
+    let before = [HasPackage(ONE), run(install_firmware()), run(FAILS), run(OWN)];
     let steps = before.iter().chain(steps).map(|step| ("", *step)).collect::<Vec<_>>().leak();
     // The page has no commands.
     let part = Part { page: "docs/reference/setup.md", heading: "", machines: ONE, steps };

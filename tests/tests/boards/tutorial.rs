@@ -1,4 +1,5 @@
-//! Follows docs/tutorial.md and docs/grow.md word by word, as a user with `sudo`, and compares the output that they show.
+//! Follows docs/tutorial.md, the guides that use its board, and docs/grow.md word by word, as a user with `sudo`, and compares the
+//! output that they show.
 //!
 //! The machines have no internet, no systemd and no SSH server, so the test has stand-ins for those. The long test
 //! `first_year` has the real systemd and the packages.
@@ -6,29 +7,25 @@
 use agent_tests::{
     pages::{
         Part,
-        Step::{Instead, IsPrintedBy, Prints, PrintsAtOnce, Runs, Shows, ShowsInstead, Skips, StartsInstead},
-        stand_ins::{NTFY, NTFY_NAME, SYSTEMD, USE_WRAPPERS, USERS},
+        Step::{
+            HasPackage, Instead, IsPrintedBy, Prints, PrintsAtOnce, Runs, Shows, ShowsInstead, Skips, StartsInstead,
+        },
+        stand_ins::{NTFY, NTFY_NAME},
     },
-    peers::root,
-    qemu,
+    qemu, subject,
 };
 
 const SERVERS: &[&str] = &["server-1", "server-2", "server-3"];
 const ONE: &[&str] = &["server-1"];
 const OTHERS: &[&str] = &["server-2", "server-3"];
 
-/// Returns a command that does what the packages do when they are installed, with the program under test.
-pub fn install_files() -> &'static str {
+/// Returns a command that does what the package `lictor-firmware` does when it is installed.
+pub fn install_firmware() -> &'static str {
     let firmware = qemu::MPS2_AN386.firmware().display();
     format!(
-        "set -e; useradd --system --home-dir /var/lib/lictor lictor
-        install -d -m 750 -g lictor /etc/lictor
-        install -d /etc/consul.d /etc/systemd/system
-        cp {}/packaging/*.service /etc/systemd/system
-        mount -t tmpfs none /usr/local/share
+        "set -e; mount -t tmpfs none /usr/local/share
         install -D -m 644 {firmware} /usr/local/share/lictor/firmware/mps2-an386.elf
-        cd /usr/local/share/lictor/firmware && sha256sum *.elf > SHA256SUMS",
-        root().display()
+        cd /usr/local/share/lictor/firmware && sha256sum *.elf > SHA256SUMS"
     )
     .leak()
 }
@@ -39,17 +36,17 @@ const WATCH_DNS: &str =
 
 #[test]
 fn the_first_page_works_as_printed_and_the_cluster_grows() {
+    // `device logs` finds the decoder beside its own program.
+    subject::built("agent-log", "lictor-defmt").unwrap();
     let machines = [
-        ("", Instead(SERVERS, SYSTEMD)),
         ("sudo apt install", Skips("it needs the internet; the test installs the packages itself")),
-        ("", Instead(SERVERS, install_files())),
+        ("", Instead(ONE, install_firmware())),
         ("", Instead(ONE, NTFY_NAME)),
         ("", StartsInstead(ONE, NTFY)),
-        ("", Instead(SERVERS, USERS)),
-        ("", Instead(SERVERS, USE_WRAPPERS)),
+        ("", HasPackage(SERVERS)),
     ];
     let steps = [&machines, TUTORIAL.steps].concat().leak();
-    Part { steps, ..TUTORIAL }.follow_with(&[TUTORIAL, GROW], &[GROW]).unwrap();
+    Part { steps, ..TUTORIAL }.follow_with(&[], &[STATUS, HISTORY, BOARD_COMMANDS, GROW]).unwrap();
 }
 
 const TUTORIAL: Part = Part {
@@ -87,6 +84,45 @@ const TUTORIAL: Part = Part {
         ("cat ~/.local", Runs(ONE)),
         ("", ShowsInstead("server-1", "curl --fail -s http://127.0.0.1:8500/ui/", "<title>")),
         ("", Instead(ONE, "test -z \"$(find /opt/home/.local ! -user reader)\"")),
+    ],
+};
+
+const STATUS: Part = Part {
+    page: "docs/status.md",
+    heading: "",
+    machines: SERVERS,
+    steps: &[
+        ("lictor status -check", Shows("server-1", "LICTOR OK")),
+        ("lictor silence oven -until", Shows("server-1", "Silenced oven until Mon ")),
+        ("lictor silence oven -problem", Shows("server-1", "Silenced temperature on oven")),
+        ("lictor silence -service", Shows("server-1", "Silenced the service thermo")),
+        ("lictor silence oven -end", Runs(ONE)),
+        ("", Instead(ONE, "lictor silence list > left && grep baking left && ! grep fuse left")),
+    ],
+};
+
+const HISTORY: Part = Part {
+    page: "docs/history.md",
+    heading: "",
+    machines: SERVERS,
+    steps: &[
+        ("lictor history -since", Shows("server-1", "no answer")),
+        ("", Instead(ONE, "! lictor history | grep -E 'never joined|waiting'")),
+        ("lictor history oven", Shows("server-1", "30 days")),
+        ("oven", Skips("the output of another cluster")),
+    ],
+};
+
+const BOARD_COMMANDS: Part = Part {
+    page: "docs/board-commands.md",
+    heading: "",
+    machines: SERVERS,
+    steps: &[
+        ("lictor device identify", Runs(ONE)),
+        ("lictor device restart", Shows("server-1", "oven has restarted")),
+        ("lictor device logs", Shows("server-1", "-- reset --")),
+        ("0.052110 INFO", Skips("the test `qemu_control` causes this panic")),
+        ("", ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 thermo.service.consul", "10.0.0.1")),
     ],
 };
 

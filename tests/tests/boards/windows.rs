@@ -18,7 +18,7 @@ use std::{
 use agent_tests::{
     Result,
     cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
-    pages::FIRST_SERVICE,
+    pages::{FIRST_SERVICE, Part, Step},
     ports,
     qemu::{Board, Forward, LM3S6965EVB, Network},
     scenario::KEY,
@@ -59,7 +59,10 @@ fn the_program_for_windows_works() {
 #[test]
 #[ignore = "the test `the_program_for_windows_works` runs it"]
 fn a_service_is_found() {
-    FIRST_SERVICE.follow(&[FIRST_SERVICE]).unwrap();
+    // Windows has no `lictor setup`.
+    let start = [("", Step::StartsInstead(FIRST_SERVICE.machines, "lictor agent -dev"))];
+    let steps = [&start, &FIRST_SERVICE.steps[1..]].concat().leak();
+    Part { steps, ..FIRST_SERVICE }.follow(&[FIRST_SERVICE]).unwrap();
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn token(cluster: &SecureCluster, name: &str, rules: &str) -> Result<String> {
 fn scrapes() -> Result<()> {
     let programs = clients::get("prometheus")?;
     let page = blocks(include_str!("../../../docs/metrics.md"));
-    let [_, config, policy, rules] = &page[..] else { return Err("the page has other blocks".into()) };
+    let [_, _, config, policy, rules] = &page[..] else { return Err("the page has other blocks".into()) };
     let mut cluster = SecureCluster::start(3)?;
     for (node, status, start) in [("oven", "passing", "8 brown-out"), ("pump", "critical", "1"), (ODD, "passing", "r7")]
     {

@@ -2,6 +2,7 @@
 
 mod commands;
 mod firmware;
+mod guides;
 mod steps;
 
 use std::{
@@ -30,9 +31,12 @@ const PARTS_AT_ONCE: usize = 4;
 const SECURE_LIMIT: Duration = Duration::from_secs(30);
 /// The most commands that it may take, on all machines together.
 const SECURE_COMMANDS: usize = 10;
+/// The tests `tutorial`, `first_year` and `c_archive` follow these pages.
+const FOLLOWED_ELSEWHERE: [&str; 7] =
+    ["tutorial", "status", "history", "board-commands", "grow", "single-server", "c-library"];
 
 fn all_parts() -> Vec<Part> {
-    [steps::PARTS, firmware::PARTS].concat()
+    [steps::PARTS, guides::PARTS, firmware::PARTS].concat()
 }
 
 #[test]
@@ -74,8 +78,7 @@ fn every_page_with_commands_is_followed() {
     for path in pages {
         let name = path.strip_prefix(root()).unwrap().display().to_string();
         let has_commands = blocks(&fs::read_to_string(&path).unwrap()).iter().any(|block| block.language.is_none());
-        // The tests `tutorial` and `first_year` follow these pages.
-        let is_followed = ["docs/tutorial.md", "docs/grow.md", "docs/single-server.md"].contains(&name.as_str())
+        let is_followed = FOLLOWED_ELSEWHERE.iter().any(|page| name == format!("docs/{page}.md"))
             || all.iter().any(|part| part.page == name);
         assert!(!has_commands || is_followed, "{name} has commands that no test runs");
     }

@@ -6,21 +6,28 @@ pub const OPEN: &str = "lictor agent -config-dir=/etc/lictor -data-dir=/var/lib/
 pub const COPY: &str = "for n in 1 2 3; do scp -r cluster/server-$n/. root@10.0.0.$n:/etc/lictor; done";
 pub const WEB: &str = r#"echo '{"service": {"name": "web", "port": 8080,
     "check": {"http": "http://127.0.0.1:8080/", "interval": "1s"}}}' > web.json"#;
-/// Registers a node with a service and a failing check.
-pub const OVEN: &str = r#"curl --fail -X PUT 127.0.0.1:8500/v1/catalog/register -d '{"Node": "oven", "Address": "10.0.0.9",
-    "Service": {"Service": "web"}, "Check": {"CheckID": "temperature", "Status": "critical", "Output": "too hot"}}'"#;
 /// Registers an MQTT broker at each of two sites.
 pub const BROKERS: &str = r#"for broker in acme:10 rival:20; do
-      curl --fail -X PUT -H "X-Consul-Token: $(cat cluster/management-token)" 127.0.0.1:8500/v1/catalog/register -d '{
+      curl --fail -X PUT -H "X-Consul-Token: $(cat $CLUSTER/management-token)" 127.0.0.1:8500/v1/catalog/register -d '{
         "Node": "hub-'${broker%:*}'", "Address": "192.168.1.'${broker#*:}'", "NodeMeta": {"site": "'${broker%:*}'"},
         "Service": {"Service": "mqtt"}}' || exit
     done"#;
-/// Creates a token for the service `web`, and writes its secret into the service's file.
-pub const INSERT_WEB_TOKEN: &str = r#"secret=$(lictor acl token create -service-identity=web | sed -n 's/^SecretID: *//p')
-    sed -i "s/SECRET/$secret/" /etc/lictor/web.hcl"#;
-/// Announces an MQTT lamp that is online.
-pub const LAMP: &str = r#"mosquitto_pub -r -t lamp/status -m online && mosquitto_pub -r -t homeassistant/light/lamp/config \
-    -m '{"availability_topic": "lamp/status", "device": {"identifiers": "0x01", "name": "Kitchen Lamp"}}'"#;
+/// Creates a token for the service `web`.
+pub const WEB_TOKEN: &str =
+    "export SECRET=$(lictor acl token create -service-identity=web | sed -n 's/^SecretID: *//p')";
+/// Gives two more servers their files.
+pub const GROW: &str = "set -e; lictor cluster create -server=10.0.0.1 -server=10.0.0.2 -server=10.0.0.3
+    lictor acl enable
+    for n in 2 3; do scp -r $CLUSTER/server-$n/. root@10.0.0.$n:/etc/lictor; done";
+/// Writes a key, takes a backup, and packs all backups.
+pub const BACK_UP: &str =
+    "lictor kv put colour blue && sudo lictor setup && tar -c -C /var/lib lictor-backup > lictor-backup.tar";
+/// Leaves a machine with only the package and the reader's working directory.
+pub const LOSE_DISK: &str =
+    "sudo systemctl stop lictor && rm -rf ~/.local /etc/lictor/* /etc/default/lictor* /var/lib/lictor*";
+/// Enables the mesh, and lets `web` call `shop`.
+pub const MESH: &str = "echo 'connect { enabled = true }\nlictor { proxies = true }' > $CLUSTER/server-1/connect.hcl && \
+    sudo lictor setup && lictor intention create -allow web shop";
 /// Defines the service `shop` with a sidecar.
 pub const SHOP: &str = "echo 'service {\nname = \"shop\"\nport = 8080\nconnect { sidecar_service {} }\n}' > shop.hcl";
 /// Debian's service of dnsmasq, with the file of the page.

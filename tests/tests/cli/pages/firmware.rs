@@ -2,7 +2,7 @@
 
 use agent_tests::pages::{
     Part,
-    Step::{Instead, Runs, Shows, ShowsInstead, Skips, Starts, StartsInstead, Stops, Writes},
+    Step::{Instead, Runs, Saves, SetUp, Shows, ShowsInstead, Skips, StartsInstead, Writes},
 };
 
 use super::steps::{BOARD, IDS, ONE};
@@ -12,30 +12,8 @@ const ESP_IDF: &str = "the test `esp_idf` does the same with stand-ins";
 const NO_ESP_IDF: &str = "no registry has ESP-IDF";
 const ESPHOME: &str = "the test `esphome` does the same on the platform host";
 const PICO_SDK: &str = "the test `pico_sdk` does the same with an emulated board";
-const C_LIBRARY: &str = "the test `c_archive` does the same with the archive";
 
 pub const PARTS: &[Part] = &[
-    Part {
-        page: "docs/c-library.md",
-        heading: "",
-        machines: ONE,
-        steps: &[
-            ("static char memory", Skips(C_LIBRARY)),
-            ("tar", Skips(C_LIBRARY)),
-            ("cd", Skips(C_LIBRARY)),
-            ("cmake", Skips(C_LIBRARY)),
-            ("cmake", Skips(C_LIBRARY)),
-            ("lictor agent -dev", Starts(ONE)),
-            ("ADDRESS=127.0.0.2", Skips(C_LIBRARY)),
-            ("dig", Skips(C_LIBRARY)),
-            ("lictor device list", Shows("server-1", "")),
-            ("lictor device provision", Skips(C_LIBRARY)),
-            ("build/thermometer", Skips(C_LIBRARY)),
-            ("set(LICTOR_PORT", Skips(C_LIBRARY)),
-            ("#include", Skips(C_LIBRARY)),
-            ("__attribute__", Skips("the test `c_library` makes these calls")),
-        ],
-    },
     Part {
         page: "docs/esp-idf.md",
         heading: "",
@@ -106,27 +84,16 @@ pub const PARTS: &[Part] = &[
         heading: "",
         machines: ONE,
         steps: &[
-            ("", Instead(ONE, "lictor cluster create -server=10.0.0.1")),
-            ("", Instead(ONE, "scp -r cluster/server-1/. root@10.0.0.1:/etc/lictor")),
-            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
-            ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
+            ("", SetUp),
             ("lictor device setup", Skips("it flashes a real board; the test provisions one")),
-            ("", Instead(ONE, "lictor device provision -cluster=cluster -remote -out=pump.img pump")),
+            ("", Instead(ONE, "lictor device provision -remote -out=pump.img pump")),
             ("", ShowsInstead("server-1", "lictor device show pump.img", "10.0.0.1:8300")),
-            ("lictor {", Writes(ONE, "/etc/lictor/remote.hcl")),
-            ("", Stops("lictor agent")),
-            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
+            ("lictor {", Saves("remote.hcl")),
+            ("", Instead(ONE, "sudo lictor setup")),
             ("listen boards", Skips("the test `load_balancer` runs HAProxy with it")),
             ("lictor device rotate", Skips("the test `token_rotation` runs it with an emulated board")),
             ("lictor device set", Skips(UPDATES)),
-            (
-                "",
-                ShowsInstead(
-                    "server-1",
-                    "lictor device provision -cluster=cluster -remote -out=gate.img gate",
-                    "gate.img",
-                ),
-            ),
+            ("", ShowsInstead("server-1", "lictor device provision -remote -out=gate.img gate", "gate.img")),
             ("", ShowsInstead("server-1", "lictor device show gate.img", "boards.example.com:8304")),
         ],
     },
