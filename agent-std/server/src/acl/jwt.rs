@@ -6,7 +6,7 @@ use agent_base::{
     model::{AclAuthMethod, GoTime, Map},
 };
 use agent_rpc::tls::check_authorities;
-use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation, decode, decode_header};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header, Validation, decode, decode_header};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
@@ -21,6 +21,8 @@ const LIFE: i64 = 150;
 /// Maximum difference between clocks in seconds, as in Consul.
 const SKEW: i64 = 60;
 const SECOND: i64 = 1_000_000_000;
+/// The length of a public key (RFC 8032 §5.1.5).
+const ED25519_BYTES: usize = 32;
 /// The settings of this type.
 const SETTINGS: [&str; 13] = [
     "JWTValidationPubKeys",
@@ -300,8 +302,13 @@ fn claims(token: &str, header: &Header, keys: &[PublicKey]) -> Option<Value> {
     (validation.validate_exp, validation.validate_aud) = (false, false);
     validation.required_spec_claims.clear();
     let is_named = |key: &&PublicKey| key.id.is_none() || header.kid.is_none() || key.id == header.kid;
-    let mut named = keys.iter().filter(is_named);
+    let mut named = keys.iter().filter(is_named).filter(|key| is_usable(&key.key));
     named.find_map(|key| Some(Value::Object(decode(token, &key.key, &validation).ok()?.claims)))
+}
+
+/// Whether a key has a valid length. jsonwebtoken 12.0 panics if one of Ed25519 is too short.
+fn is_usable(key: &DecodingKey) -> bool {
+    key.family() != AlgorithmFamily::Ed || key.try_get_as_bytes().is_ok_and(|bytes| bytes.len() == ED25519_BYTES)
 }
 
 /// Returns the claim with this name. If the name starts with a slash, it is a path.

@@ -89,7 +89,8 @@ async fn tokens_with_an_invalid_signature_are_refused() {
     let swapped = format!("{head}.{}", other.rsplit_once('.').unwrap().1);
     // This token is signed with another algorithm, which uses the public key as its secret.
     let claims = json!({"iss": "ci", "aud": "consul", "exp": NOW});
-    let symmetric = encode(&Header::default(), &claims, &EncodingKey::from_secret(KEYS[1].as_bytes())).unwrap();
+    let symmetric =
+        encode(&Header::default(), &claims, &EncodingKey::from_secret(KEYS[1].as_bytes()).unwrap()).unwrap();
     for forged in [swapped, symmetric, format!("{head}."), format!("{head}.{signature}.x"), "x".into(), "..".into()] {
         assert!(verify(&validator, &forged).await.is_err(), "{forged}");
     }
@@ -97,6 +98,18 @@ async fn tokens_with_an_invalid_signature_are_refused() {
     only["JWTSupportedAlgs"] = json!(["RS256"]);
     let refused = verify(&Validator::new(&method(only)).unwrap(), &token).await.unwrap_err();
     assert_eq!(refused, "no known key successfully validated the token signature");
+}
+
+#[test]
+fn only_an_ed25519_key_of_the_right_length_verifies_a_token() {
+    let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+    let header = Header::new(Algorithm::EdDSA);
+    let token = encode(&header, &json!({}), &EncodingKey::from_ed_der(&pair.serialize_der())).unwrap();
+    let longer = [pair.public_key_raw(), &[0]].concat();
+    for length in [0, 31, 32, 33] {
+        let key = PublicKey { id: None, key: DecodingKey::from_ed_der(&longer[..length]) };
+        assert_eq!(claims(&token, &header, &[key]).is_some(), length == 32, "{length}");
+    }
 }
 
 #[test]

@@ -98,7 +98,7 @@ mod tests {
         file.extend([52_u16, 32, 1, 0, 0, 0].iter().flat_map(|half| half.to_le_bytes()));
         let len = bytes.len() as u32;
         // Its addresses in RAM and in flash differ, as those of initialised statics do.
-        file.extend([PT_LOAD, 84, 0x2000_0000, address, len, len, 6, 4].iter().flat_map(|word| word.to_le_bytes()));
+        file.extend([PT_LOAD.0, 84, 0x2000_0000, address, len, len, 6, 4].iter().flat_map(|word| word.to_le_bytes()));
         [&file, bytes].concat()
     }
 

@@ -183,7 +183,7 @@ pub(crate) mod tests {
         let mut content = NAMES.to_vec();
         for (number, &(address, len)) in sections.iter().enumerate() {
             let (name, at) = (if number == 0 { 1 } else { 16 }, start + content.len() as u32);
-            headers.push([name, SHT_PROGBITS, SHF_ALLOC, address, at, len as u32, 0, 0, 1, 0]);
+            headers.push([name, SHT_PROGBITS.0, SHF_ALLOC.0 as u32, address, at, len as u32, 0, 0, 1, 0]);
             match number {
                 0 => content.extend(DESCRIPTION.into_iter().chain([0; 252]).take(len)),
                 _ => content.extend((0..len).map(|at| (at % 251 + number) as u8)),

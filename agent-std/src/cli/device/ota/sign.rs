@@ -375,7 +375,7 @@ mod tests {
         let mut at = (52 + 32 * segments.len()) as u32;
         for (address, bytes) in segments {
             let len = bytes.len() as u32;
-            file.extend([PT_LOAD, at, *address, *address, len, len, 4, 4].iter().flat_map(|word| word.to_le_bytes()));
+            file.extend([PT_LOAD.0, at, *address, *address, len, len, 4, 4].iter().flat_map(|word| word.to_le_bytes()));
             at += len;
         }
         segments.iter().fold(file, |file, (_, bytes)| [&file[..], bytes].concat())
