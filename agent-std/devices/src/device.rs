@@ -1,6 +1,7 @@
 //! What the gateway knows about one device, and which change of the catalog is due for it.
 
 mod delayed;
+mod restored;
 
 use std::{
     collections::HashSet,
@@ -405,23 +406,6 @@ impl Device {
         self.is_refused &= self.has_news(own);
         self.is_pending &= is_leaving || self.has_news(own) || self.unclear.is_some();
         self.end_leave();
-    }
-
-    /// Whether this gateway watches the device, and knows a newer node than the catalog has, as after a restore.
-    fn is_newer_than(&self, found: &Entry, own: &Own) -> bool {
-        let Some(node) = &self.node else { return false };
-        if self.since.is_none() || node.id != found.id {
-            return false;
-        }
-        if found.index != node.index {
-            return found.index < node.index;
-        }
-        // A missed deadline only changes the check. Any later report to another gateway would have changed the node's index.
-        let has_lost_failure = !own.reads_broker
-            && node.gateway == own.name
-            && node.status != Status::Passing
-            && found.status == Status::Passing;
-        found != node && (self.is_undone || has_lost_failure)
     }
 
     /// Drops the report of a device behind a broker if somebody else has written the node, unless it has news that can be written.

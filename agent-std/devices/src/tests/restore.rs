@@ -66,3 +66,28 @@ fn a_device_that_has_moved_is_left_to_its_new_gateway() {
     bench.restore(snapshot);
     assert!(bench.changes.is_empty());
 }
+
+#[test]
+fn a_newer_alarm_stays_although_new_disks_have_given_it_a_lower_index() {
+    for changed_at in [Some(20), Some(2), None] {
+        let mut bench = Bench::after_report();
+        bench.gateway.take_gateways(bench.now, gateways(&["gw", "other"], &[]));
+        bench.pass(20);
+        bench.restore(Entry { status: Status::Critical, changed_at, ..entry("other", "02020202", 50) });
+        assert!(bench.changes.is_empty(), "{changed_at:?}");
+    }
+}
+
+#[test]
+fn the_newer_report_wins_if_the_former_gateway_writes_first() {
+    let mut bench = Bench::new();
+    bench.gateway.take_gateways(bench.now, gateways(&["gw", "other"], &[]));
+    bench.pass(20);
+    bench.report(Memory::default(), Report { status: Status::Critical, ..SAID });
+    let alarm = bench.end(Ok(())).entry;
+    bench.restore(Entry { changed_at: Some(1), ..entry("other", "02020202", 50) });
+    bench.node = Some(Entry { changed_at: Some(18), ..entry("other", "02020202", 200) });
+    bench.end(Err(WriteError::Node));
+    bench.pass(1);
+    assert_eq!(bench.end(Ok(())).entry, Entry { index: 200, ..alarm });
+}
