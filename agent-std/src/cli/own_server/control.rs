@@ -38,7 +38,8 @@ pub(in crate::cli) fn has_service() -> bool {
 pub(in crate::cli) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bool, String> {
     for name in install(server, None)?.conflicts {
         context.complain(&format!(
-            "Warning: {} was changed by hand, so it stays. Merge {} into it, or delete it and repeat this command",
+            "Warning: {} was changed by hand, so it stays. Move your changes to {}, \
+             delete it, and repeat this command",
             server.config_dir().join(&name).display(),
             server.master_dir().join(&name).display()
         ));
@@ -62,11 +63,14 @@ pub(in crate::cli) fn start(context: &mut Context<'_>, server: &mut Server) -> R
 /// Installs the config files, and reloads the server. `file` is the one that a reload applies.
 ///
 /// # Errors
-/// A file cannot be copied, was also changed by hand, or the server refuses it.
+/// A file cannot be copied, was changed by hand, or the server refuses it.
 pub(in crate::cli) fn reload(context: &Context<'_>, server: &mut Server, file: &str) -> Result<(), String> {
     if install(server, Some(file))?.conflicts.iter().any(|name| name == file) {
         let path = server.config_dir().join(file);
-        return Err(format!("{} was changed by hand. Edit that file, or delete it and repeat this", path.display()));
+        return Err(format!(
+            "{} was changed by hand. Move it to the cluster directory, and repeat this",
+            path.display()
+        ));
     }
     if server.record.runner == Runner::Systemd {
         // This lets the agent read new files, but does not wait for it.

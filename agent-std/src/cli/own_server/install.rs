@@ -22,7 +22,7 @@ pub(in crate::cli) struct Copied {
     pub hashes: BTreeMap<String, String>,
     /// The files that differ from those in the record.
     pub changed: Vec<String>,
-    /// The files that were changed in both places. They were not copied.
+    /// The files that were changed by hand in the config directory. They were not copied.
     pub conflicts: Vec<String>,
 }
 
@@ -39,9 +39,7 @@ pub(in crate::cli) fn copy_files(server: &Server) -> Result<Copied, String> {
         let (bytes, target) = (read(&from.join(name))?, to.join(name));
         let (wanted, present, before) = (hash(&bytes), hash_of(&target)?, installed.get(name));
         if present.as_ref().is_some_and(|present| *present != wanted && Some(present) != before) {
-            if before != Some(&wanted) {
-                copied.conflicts.push(name.clone());
-            }
+            copied.conflicts.push(name.clone());
             copied.hashes.extend(before.map(|before| (name.clone(), before.clone())));
             continue;
         }
@@ -173,7 +171,7 @@ mod tests {
         fs::remove_file(master.join("gone")).unwrap();
         let copied = copy_files(&server).unwrap();
         assert_eq!(copied.changed, ["newer", "gone"]);
-        assert_eq!(copied.conflicts, ["both"]);
+        assert_eq!(copied.conflicts, ["both", "edited"]);
         let texts = ["both", "edited", "newer", "own"].map(|name| fs::read_to_string(config.join(name)).unwrap());
         assert_eq!(texts, ["by hand", "by hand", "second", "by hand"]);
         assert!(!config.join("gone").exists());
