@@ -105,7 +105,7 @@ impl Health {
         if let Some((id, _)) = before.checks.iter().filter(counts).find(|(id, _)| !self.checks.contains_key(*id)) {
             return Some(format!("its check {id} is missing").into());
         }
-        self.checks.iter().filter(counts).find_map(|(id, check)| {
+        let worse = self.checks.iter().filter(counts).filter_map(|(id, check)| {
             let status = check.severity.as_str();
             let what = match before.checks.get(id) {
                 Some(old) => {
@@ -115,7 +115,9 @@ impl Health {
             };
             let lacks_result = check.severity == Severity::Critical && check.output.is_empty();
             Some(Regression { what: what?, output: &check.output, lacks_result })
-        })
+        });
+        // A check that has failed says more than one without a result.
+        worse.min_by_key(|regression| regression.lacks_result)
     }
 
     /// Adds what `other` has, and takes the better status of each check.
