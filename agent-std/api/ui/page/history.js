@@ -11,6 +11,8 @@ import { exact, moment, say, span } from '../text.js';
 const [SINCE, LIMIT] = ['30d', 200];
 /** Number of entries that are shown at first. */
 const FIRST = 10;
+/** Milliseconds in which a server restarts. */
+const RESTART = 10_000;
 /** The parts of a period: the field of the response, and the class. */
 const PARTS = [['Up', 'done'], ['Down', 'broken'], ['Planned', 'planned'], ['Unknown', 'waits']];
 /** The letters of a timeline, each with its class and its height. The height is for users who do not see the colours. @type {[string, string, number][]} */
@@ -34,13 +36,16 @@ export const historySection = (found, view) => isKept(found) && section('history
 /** The history of a node or service that is not in the catalog, if it has one. @param {any} found by `readHistory` @param {View} view */
 export const formerHistory = (found, view) => found && !(found instanceof Failure) && historySection(found, view);
 
+/** Whether an entry is only the gap of a server's restart, as after each new setting. Only the page History lists those. @param {any} one */
+const isShortGap = (one) => one.Type === 'unknown' && one.End > 0 && one.End - one.Start < RESTART;
+
 /** @param {any} found @param {View} view */
 function content(found, view) {
   if (found instanceof Failure) return h('p', { class: 'notice' }, say.historyFailed, ' ', h('code', null, found.message));
   if (!found) return h('p', { class: 'dim' }, say.noHistoryYet);
   return [
     h('ul', { class: 'availability', 'aria-label': 'Availability' }, found.Availability.map((/** @type {any} */ period, /** @type {number} */ at) => availability(period, found.Timelines?.[at]))),
-    entries(found, view, say.noEvents, FIRST),
+    entries({ ...found, Entries: found.Entries.filter((/** @type {any} */ one) => !isShortGap(one)) }, view, say.noEvents, FIRST),
     h('p', null, h('a', { href: view.link([view.dc, 'history'], { ...(found.Node ? { node: found.Node } : { service: found.Service }), since: SINCE }) }, say.wholeHistory)),
   ];
 }
