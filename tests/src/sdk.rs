@@ -69,6 +69,7 @@ impl Project {
     }
 
     /// Starts `line`, which is a command `lictor device setup` of the page, with more `flags` and with the tools of `board`.
+    /// The `cluster` must be from [`SecureCluster::set_up`].
     ///
     /// # Errors
     /// It does not start.
@@ -76,7 +77,7 @@ impl Project {
         let words: Vec<&str> = line.split(' ').skip(1).collect();
         let (name, own) = words.split_last().ok_or("the command is empty")?;
         let mut setup = cluster.command(own)?;
-        setup.args(flags).arg(format!("-cluster={}", cluster.path("cluster").display()));
+        setup.args(flags);
         setup.arg(format!("-timeout={}s", TIMEOUT.as_secs()));
         if line.contains("-wifi=") {
             fs::write(self.path("password"), WIFI_PASSWORD)?;

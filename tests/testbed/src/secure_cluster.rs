@@ -19,6 +19,7 @@ use crate::{
     ports::Network,
     process::Process,
     qemu::{self, Board, Forward, Model},
+    skip,
     subject::Program,
     wait,
 };
@@ -39,6 +40,8 @@ pub struct SecureCluster {
     pub token: String,
     /// The absolute path of the program that runs commands and new clients.
     pub program: PathBuf,
+    /// Whether `lictor setup` has made it, with `folder` as the home directory.
+    is_from_setup: bool,
     folder: TempDir,
 }
 
@@ -95,6 +98,48 @@ impl SecureCluster {
         SecureCluster::create_at(&Program::Lictor.program()?, None, servers, flags, settings)
     }
 
+    /// Starts the server of `lictor setup` with more `settings`. Commands find it and its token by themselves, as in the guides.
+    ///
+    /// That command needs the default ports, so it runs in a network namespace, where it sees no systemd either. Its server
+    /// then continues on free ports.
+    ///
+    /// # Errors
+    /// The command fails, or the server does not lead within [`START_TIMEOUT`].
+    pub fn set_up(settings: &Value) -> Result<Self> {
+        const NAMESPACES: [&str; 3] = ["--map-root-user", "--net", "--mount"];
+        const SCRIPT: &str =
+            r#"mount -t tmpfs none /run; ip link set lo up; trap '"$0" stop' EXIT; "$0" setup -bind="$1""#;
+        if output(Command::new("unshare").args(NAMESPACES).arg("true")).is_err() {
+            skip::test("`lictor setup` needs a network namespace, which this user cannot create");
+        }
+        let mut cluster = SecureCluster::without_agents(&Program::Lictor.program()?, 1)?;
+        cluster.is_from_setup = true;
+        let address = cluster.network.address(1).to_string();
+        let mut setup = cluster.command_of(Path::new("unshare"));
+        output(setup.args(NAMESPACES).args(["sh", "-ec", SCRIPT]).arg(&cluster.program).arg(&address))?;
+
+        let own = cluster.path(".local/share/lictor");
+        std::os::unix::fs::symlink(own.join("cluster"), cluster.path("cluster"))?;
+        fs::read_to_string(cluster.path("cluster/management-token"))?.trim().clone_into(&mut cluster.token);
+        let mut settings = settings.clone();
+        settings["addresses"] = json!({"http": format!("{address} unix://{}", own.join("http.sock").display())});
+        cluster.servers.push(cluster.start_agent("server-1".to_owned(), 1, &settings)?);
+        cluster.ready()?;
+        Ok(cluster)
+    }
+
+    fn without_agents(program: &Path, servers: u8) -> Result<Self> {
+        Ok(SecureCluster {
+            network: Network::free(servers)?,
+            servers: Vec::new(),
+            clients: Vec::new(),
+            token: String::new(),
+            program: std::path::absolute(program)?,
+            is_from_setup: false,
+            folder: tempfile::Builder::new().prefix("lictor-test-").tempdir()?,
+        })
+    }
+
     fn create_at(
         program: &Path,
         address: Option<Ipv4Addr>,
@@ -102,15 +147,8 @@ impl SecureCluster {
         flags: &[&str],
         settings: &Value,
     ) -> Result<Self> {
-        let (network, folder) = (Network::free(servers)?, tempfile::Builder::new().prefix("lictor-test-").tempdir()?);
-        let mut cluster = SecureCluster {
-            network,
-            servers: Vec::new(),
-            clients: Vec::new(),
-            token: String::new(),
-            folder,
-            program: std::path::absolute(program)?,
-        };
+        let mut cluster = SecureCluster::without_agents(program, servers)?;
+        let network = cluster.network;
         let addresses: Vec<String> = (1..=servers)
             .map(|host| format!("-server={}", address.map_or(network.address(host), Into::into)))
             .collect();
@@ -210,15 +248,26 @@ impl SecureCluster {
         self.folder.path().join(name)
     }
 
-    /// A command of our program that runs beside the folder `cluster`, and talks to the first server without a token.
+    /// A command of our program that runs beside the folder `cluster`, and talks to the first server. It has no token, except after
+    /// [`SecureCluster::set_up`].
     ///
     /// # Errors
     /// The program does not exist.
     pub fn command(&self, args: &[&str]) -> Result<Command> {
         wait::check(self.program.exists(), || format!("{} does not exist", self.program.display()))?;
-        let mut command = command_in(self.folder.path(), &self.program);
-        command.args(args).env("CONSUL_HTTP_ADDR", format!("{}:{}", self.network.address(1), self.network.ports.http));
+        let mut command = self.command_of(&self.program);
+        command.args(args);
         Ok(command)
+    }
+
+    fn command_of(&self, program: &Path) -> Command {
+        let mut command = command_in(self.folder.path(), program);
+        if self.is_from_setup {
+            command.env("HOME", self.folder.path()).env_remove("XDG_DATA_HOME").env_remove("SUDO_USER");
+        } else {
+            command.env("CONSUL_HTTP_ADDR", format!("{}:{}", self.network.address(1), self.network.ports.http));
+        }
+        command
     }
 
     /// Runs [`SecureCluster::command`], and returns its output followed by its warnings.

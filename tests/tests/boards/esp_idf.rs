@@ -125,7 +125,7 @@ fn says(board: &Process, words: &str) -> Result<()> {
 }
 
 fn joins_and_obeys(flags: &[&str]) -> Result<()> {
-    let cluster = SecureCluster::start(1)?;
+    let cluster = SecureCluster::set_up(&json!({}))?;
     let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
     let folder = flashed(&partitions()?)?;
     let line = PROJECT.command("lictor device setup")?;

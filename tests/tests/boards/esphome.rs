@@ -124,7 +124,7 @@ impl Device {
 #[test]
 fn the_device_joins_gossiping_and_remote_and_an_update_is_no_outage() -> Result<()> {
     let device = Device::new(None)?;
-    let cluster = SecureCluster::start(1)?;
+    let cluster = SecureCluster::set_up(&serde_json::json!({}))?;
     let port = ports::spare()?;
     let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
     cluster.provision(NAME, &["-watch-key=thermo/limit"])?;

@@ -70,8 +70,7 @@ impl Desk {
         pico::install()?;
         build(&project, "pico")?;
         // The emulator needs seconds for a handshake, in which the board answers no probe.
-        let mut cluster = SecureCluster::create(1, &[], &json!({ "gossip_lan": { "suspicion_mult": 60 } }))?;
-        cluster.enable_acls()?;
+        let cluster = SecureCluster::set_up(&json!({ "gossip_lan": { "suspicion_mult": 60 } }))?;
         let switch = Switch::new(3);
         let gateway = Gateway::new(&switch, &cluster.network)?;
         // lwIP counts leases in minutes.

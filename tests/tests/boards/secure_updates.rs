@@ -1,4 +1,4 @@
-//! An emulated Pico gets releases and settings in the secure cluster.
+//! An emulated Pico gets releases and settings in the cluster of `lictor setup`, as in docs/board-updates.md.
 
 use std::{
     process::{Child, Stdio},
@@ -37,8 +37,7 @@ impl Site {
         pico::install()?;
         // An emulated board may answer late if the machine is busy.
         let gossip = json!({"gossip_lan": {"probe_interval": "3s", "probe_timeout": "2s"}});
-        let (mut cluster, owner, switch) = (SecureCluster::create(1, &[], &gossip)?, Owner::new()?, Switch::new(3));
-        cluster.enable_acls()?;
+        let (cluster, owner, switch) = (SecureCluster::set_up(&gossip)?, Owner::new()?, Switch::new(3));
         let gateway = Gateway::new(&switch, &cluster.network)?;
         let image = cluster.provision(NAME, &[&key_flag(&owner)])?;
         let board = Pico::start_with_image(faulty_firmware(), 5, switch.plug()?.1, &image)?;
@@ -74,14 +73,14 @@ impl Site {
 
     fn update(&self, number: u32, fault: Fault) -> Result<String> {
         let file = self.owner.sign_with(fault, number)?;
-        let said = self.cluster.manage(&["device", "update", "-watch=5s", &file.display().to_string()]);
+        let said = self.cluster.run(&["device", "update", "-watch=5s", &file.display().to_string()]);
         println!("{said:?}");
         said
     }
 
     fn configure(&self, watch: &str) -> Result<Child> {
         let (key, image) = (format!("-key={}", self.owner.key().display()), format!("{NAME}.img"));
-        let mut command = self.cluster.command(&["device", "configure", "-cluster=cluster", &key, watch, &image])?;
+        let mut command = self.cluster.command(&["device", "configure", &key, watch, &image])?;
         Ok(command.stderr(Stdio::piped()).spawn()?)
     }
 }
@@ -92,7 +91,8 @@ fn key_flag(owner: &Owner) -> String {
 
 fn lose_late_panic() -> Result<()> {
     let mut site = Site::start()?;
-    site.update(1, Fault::None)?;
+    let said = site.update(1, Fault::None)?;
+    wait::check(!said.contains("worse"), || said)?;
     let error = site.update(2, Fault::PanicsAfterTrial).err().ok_or("the release was kept")?.to_string();
     let parts = ["crash loop (panic at faults.rs:", ") after its trial. It has release 1 again"];
     wait::check(parts.iter().all(|part| error.contains(part)), || error.clone())?;

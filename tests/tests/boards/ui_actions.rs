@@ -174,7 +174,7 @@ fn whoever_is_on_call_finds_and_restarts_a_board(site: &mut Site) -> Result<()> 
             site.ends("passing", "oven has restarted")
         })?;
         assert_eq!(site.start_of_board()?, start);
-        site.browser.sees(&["< 10 min", if is_failover { "2 restarts" } else { "1 restart" }])?;
+        site.browser.sees(&["Last restart\nrequested", if is_failover { "2 restarts" } else { "1 restart" }])?;
     }
     site.browser.is_usable("board-restarted")
 }
