@@ -1,4 +1,4 @@
-//! Turns ACLs on in a running cluster, by the steps of `docs/security.md`. Its users notice nothing.
+//! Turns ACLs on in a running cluster, by the steps of `docs/reference/without-setup.md`. Its users notice nothing.
 
 use std::{
     sync::{

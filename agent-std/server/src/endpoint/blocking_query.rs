@@ -1,4 +1,4 @@
-//! Blocking queries: a read that names an index waits until the result is newer (rpc.md §6).
+//! Blocking queries: a read that names an index waits until the result is newer (rpc.md §5).
 
 use std::time::Duration;
 
