@@ -193,8 +193,9 @@ fn every_copy_of_the_program_has_its_licences() {
 #[test]
 fn the_troubleshooting_page_has_the_errors_of_the_package() -> Result<()> {
     let page = fs::read_to_string(peers::root().join("docs/troubleshooting.md"))?;
-    for (flags, error) in [("-http-port=8300", "Address in use"), ("-client=192.0.2.1", "Address not available")] {
-        let script = format!(r#"ip link set lo up && ! timeout 60 "$0" agent -dev {flags} 2>&1"#);
+    for (flags, error) in [("", "Address in use"), ("-client=192.0.2.1", "Address not available")] {
+        let script =
+            format!(r#"ip link set lo up; for twice in 1 2; do timeout 10 "$0" agent -dev {flags} 2>&1 & done; wait"#);
         let printed =
             output(Command::new("unshare").args(["--net", "sh", "-c", &script]).arg(Packages::get().program()))?;
         assert!(printed.contains(error) && page.contains(&format!("`{error}`")), "{error}: {printed}");

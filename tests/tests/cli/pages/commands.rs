@@ -15,6 +15,9 @@ pub const BROKERS: &str = r#"for broker in acme:10 rival:20; do
 /// Creates a token for the service `web`.
 pub const WEB_TOKEN: &str =
     "export SECRET=$(lictor acl token create -service-identity=web | sed -n 's/^SecretID: *//p')";
+/// The same for `wiki`.
+pub const WIKI_TOKEN: &str =
+    "export SECRET=$(lictor acl token create -service-identity=wiki | sed -n 's/^SecretID: *//p')";
 /// Gives two more servers their files.
 pub const GROW: &str = "set -e; lictor cluster create -server=10.0.0.1 -server=10.0.0.2 -server=10.0.0.3
     lictor acl enable

@@ -9,11 +9,13 @@ use agent_tests::pages::{
 };
 
 use super::{
-    commands::{BACK_UP, BROKERS, DNSMASQ, FOUND, GROW, LOOKS, LOSE_DISK, MESH, ROUTER, SHOP, WEB_TOKEN},
+    commands::{BACK_UP, BROKERS, DNSMASQ, FOUND, GROW, LOOKS, LOSE_DISK, MESH, ROUTER, SHOP, WEB_TOKEN, WIKI_TOKEN},
     steps::{BOARD, CLIENT, IDS, ONE, PACKAGE, SERVERS, SYSTEMD},
 };
 
 const PROMETHEUS: &str = "the test `metrics` gives it to the real Prometheus";
+/// The report of a sleeping device.
+const REPORT: &str = "lictor device report -key-file=smoke.key -within=1h smoke battery=83";
 
 const OTHERS: &[&str] = &["server-2", "server-3"];
 const PC: &[&str] = &["pc"];
@@ -29,6 +31,8 @@ pub const PARTS: &[Part] = &[
             ("node_meta", Saves("room.hcl")),
             ("sudo lictor setup", Runs(ONE)),
             ("", ShowsInstead("server-1", "lictor catalog nodes -node-meta=room=office", "server-1")),
+            ("", Instead(ONE, "echo >> /etc/lictor/room.hcl && sudo lictor setup 2>&1 | grep 'Move your changes'")),
+            ("", Instead(ONE, "mv /etc/lictor/room.hcl $CLUSTER/server-1 && sudo lictor setup")),
             ("", Instead(ONE, "rm $CLUSTER/server-1/room.hcl && sudo lictor setup && ! test -e /etc/lictor/room.hcl")),
         ],
     },
@@ -79,6 +83,8 @@ pub const PARTS: &[Part] = &[
             ("tar -xf lictor-backup.tar", Runs(ONE)),
             ("tar -xf", Runs(ONE)),
             ("for n in 2 3; do scp", Runs(ONE)),
+            // One of these two then usually leads, and lacks the config file with the management token.
+            ("", Instead(OTHERS, "echo 'performance { raft_multiplier = 2 }' > /etc/lictor/first.hcl")),
             ("sudo systemctl enable", Runs(OTHERS)),
             ("sudo lictor setup -restore", Runs(ONE)),
             ("", ShowsInstead("server-1", "lictor kv get colour", "blue")),
@@ -93,11 +99,17 @@ pub const PARTS: &[Part] = &[
         machines: ONE,
         steps: &[
             ("", SetUp),
+            ("", Instead(ONE, "lictor cluster create -server=10.0.0.1 -gateway=server-1 && sudo lictor setup")),
+            ("", Instead(ONE, "lictor device add -out=smoke.key smoke")),
+            ("", ShowsInstead("server-1", REPORT, "Reported")),
+            ("", ShowsInstead("server-1", "lictor device list", "passing")),
             ("", Instead(ONE, BACK_UP)),
             ("", Instead(ONE, LOSE_DISK)),
             ("tar", Runs(ONE)),
             ("sudo lictor setup -restore", PrintsAtOnce("server-1")),
-            ("lictor status", Shows("server-1", "No check fails.")),
+            ("lictor status", Shows("server-1", "unknown: it has not reported since the restore")),
+            ("", ShowsInstead("server-1", REPORT, "Reported")),
+            ("", ShowsInstead("server-1", "lictor status", "No check fails.")),
             ("", ShowsInstead("server-1", "lictor kv get colour", "blue")),
         ],
     },
@@ -108,22 +120,25 @@ pub const PARTS: &[Part] = &[
         steps: &[
             ("", SetUp),
             ("", StartsInstead(ONE, "python3 -m http.server --bind 127.0.0.1 --directory /usr/share/doc 8080")),
-            ("lictor services register", Shows("server-1", "Registered service: shop")),
-            ("", ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 shop.service.consul", "10.0.0.1")),
+            ("lictor services register", Shows("server-1", "Registered service: blog")),
+            ("", ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 blog.service.consul", "10.0.0.1")),
             ("lictor acl token create", Shows("server-1", "SecretID")),
-            ("enable_local_script_checks", Saves("web.hcl")),
-            ("", Instead(ONE, WEB_TOKEN)),
-            ("", Instead(ONE, "sed -i s/SECRET/$SECRET/ $CLUSTER/server-1/web.hcl")),
+            ("enable_local_script_checks", Saves("wiki.hcl")),
+            ("", Instead(ONE, WIKI_TOKEN)),
+            ("", Instead(ONE, "sed -i s/SECRET/$SECRET/ $CLUSTER/server-1/wiki.hcl")),
             ("sudo lictor setup", Runs(ONE)),
             ("curl -X PUT", Skips(IDS)),
             (
                 "",
-                Instead(ONE, "curl -fX PUT -H X-Consul-Token:$SECRET 127.0.0.1:8500/v1/agent/check/pass/service:web:4"),
+                Instead(
+                    ONE,
+                    "curl -fX PUT -H X-Consul-Token:$SECRET 127.0.0.1:8500/v1/agent/check/pass/service:wiki:4",
+                ),
             ),
-            ("curl", Shows("server-1", "\"service:web:7\"")),
-            ("", ShowsInstead("server-1", "curl -s 127.0.0.1:8500/v1/health/checks/web", "Filesystem")),
+            ("curl", Shows("server-1", "\"service:wiki:7\"")),
+            ("", ShowsInstead("server-1", "curl -s 127.0.0.1:8500/v1/health/checks/wiki", "Filesystem")),
             // Programs run, and the last check but one has nobody to ask.
-            ("", ShowsInstead("server-1", "lictor status", "web: rpc")),
+            ("", ShowsInstead("server-1", "lictor status", "wiki: rpc")),
         ],
     },
     Part {
@@ -244,12 +259,14 @@ pub const PARTS: &[Part] = &[
             ("mosquitto_pub", Shows("server-1", "")),
             ("mosquitto_pub", Runs(ONE)),
             ("dig", Shows("server-1", "10.0.0.1")),
-            ("", Instead(ONE, "lictor snapshot save online.snap")),
+            ("", Instead(ONE, "lictor snapshot save online.snap && sudo systemctl restart lictor")),
             ("mosquitto_pub", Runs(ONE)),
             ("lictor device list", Shows("server-1", "10.0.0.1:1883  critical")),
             // The gateway does not wait for its next regular reading of the catalog.
             ("", Instead(ONE, "lictor snapshot restore online.snap")),
             ("", ShowsInstead("server-1", "lictor device list", "10.0.0.1:1883  critical")),
+            // It has kept what it knew, although the snapshot lacked its session.
+            ("", Instead(ONE, "test $(grep -c 'this agent reads the MQTT broker' /var/log/lictor.log) = 2")),
             ("", Instead(ONE, "mosquitto_pub -r -n -t homeassistant/light/lamp/config")),
             ("", ShowsInstead("server-1", "echo $(lictor catalog nodes | cut -d ' ' -f 1).", "Node server-1.")),
             ("lictor {", IsValid("server-1")),
@@ -273,6 +290,8 @@ pub const PARTS: &[Part] = &[
             ("lictor connect proxy -sidecar-for", Skips("the agent has this port; the test `mesh_proxy` starts one")),
             ("lictor connect proxy -service", Starts(ONE)),
             ("", ShowsInstead("server-1", "curl -I http://127.0.0.1:9192/", "200 OK")),
+            ("", Instead(ONE, "lictor intention delete web shop")),
+            ("", ShowsInstead("server-1", "curl -I http://127.0.0.1:9191/ || echo refused", "refused")),
             ("openssl", Runs(ONE)),
             ("python3", Runs(ONE)),
             ("lictor connect ca set-config", Runs(ONE)),
