@@ -136,8 +136,8 @@ pub const MODULES: &[Module] = &[
     Module { name: "patroni", area: Cli, seconds: 90, alone: false, long: true },
     module("pages", Cli, 100),
     module("real_agents", Peers, 15),
-    // Building its firmware takes longer than the test itself.
-    Module { name: "pico", area: Boards, seconds: 120, alone: false, long: true },
+    // Its emulator has a tenth of the chip's speed.
+    Module { name: "pico", area: Boards, seconds: 700, alone: false, long: true },
     // Its emulator must finish a handshake before the server's timeout.
     Module { name: "pico_sdk", area: Boards, seconds: 370, alone: true, long: true },
     Module { name: "pico_w", area: Boards, seconds: 900, alone: false, long: true },
@@ -255,7 +255,7 @@ impl Module {
                 Some(600)
             }
             "alerts" | "c_library" | "mesh_proxy" | "qemu_hostile" | "sim_churn" => Some(300),
-            "esp_idf" | "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations"
+            "esp_idf" | "interop_wan" | "lookups" | "pages" | "qemu_control" | "server_kill" | "server_operations"
             | "systemd_unit" | "ui_states" => Some(100),
             "qemu_boot" | "ui_access" | "ui_acls" | "ui_history" | "ui_overview" => Some(60),
             _ => None,
