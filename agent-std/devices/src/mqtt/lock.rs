@@ -12,7 +12,7 @@ use agent_base::{
 };
 use agent_rpc::RpcError;
 use tokio::{
-    sync::{Notify, watch},
+    sync::Notify,
     time::{Instant, sleep},
 };
 
@@ -31,10 +31,8 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// A lock that this gateway holds.
 pub(super) struct Lock<'a> {
     cluster: &'a Cluster,
-    /// The gateway's node.
-    node: &'a str,
     key: String,
-    session: watch::Sender<String>,
+    session: String,
 }
 
 /// What a call that has failed was about.
@@ -45,7 +43,7 @@ enum Resource {
 
 impl<'a> Lock<'a> {
     /// Waits until `node` has the lock `key`. `on_answer` learns what the token may not write, if anything.
-    pub async fn acquire(cluster: &'a Cluster, node: &'a str, key: String, on_answer: impl Fn(String)) -> Self {
+    pub async fn acquire(cluster: &'a Cluster, node: &str, key: String, on_answer: impl Fn(String)) -> Self {
         let (mut index, mut is_explained) = (0, false);
         loop {
             let attempt = try_to_acquire(cluster, node, &key, &mut index).await;
@@ -55,7 +53,7 @@ impl<'a> Lock<'a> {
                 other => refused_keys(other.is_err()),
             });
             match attempt.map_err(|(_, why)| why) {
-                Ok(Some(session)) => return Lock { cluster, node, key, session: watch::Sender::new(session) },
+                Ok(Some(session)) => return Lock { cluster, key, session },
                 Ok(None) => {}
                 Err(why) if why.kind() == ErrorKind::Denied && !is_explained => {
                     log::error!("{key} cannot be locked: {why}. `lictor device policy -gateway` shows the permissions");
@@ -68,9 +66,9 @@ impl<'a> Lock<'a> {
         }
     }
 
-    /// The ID of the session that holds it. A restore may replace it.
-    pub fn session(&self) -> watch::Receiver<String> {
-        self.session.subscribe()
+    /// The ID of the session that holds it.
+    pub fn session(&self) -> &str {
+        &self.session
     }
 
     /// Returns when the lock is lost, and why. While the servers do not answer, the gateway keeps reading the broker,
@@ -78,28 +76,21 @@ impl<'a> Lock<'a> {
     ///
     /// It wakes `restored` if the index of the key changes, which our servers raise after a restore.
     pub async fn lost(&self, restored: &Notify) -> String {
-        let Lock { cluster, key, session, .. } = self;
+        let Lock { cluster, key, session } = self;
         let mut renewed = Instant::now();
         let mut known_index = 0;
         loop {
             sleep(RENEW_INTERVAL).await;
             match self.renew().await {
                 Ok(true) => renewed = Instant::now(),
-                // A snapshot lacks a newer session. A gateway that started over would forget which devices have failed since.
-                Ok(false) => match try_to_acquire(cluster, self.node, key, &mut 0).await {
-                    Ok(Some(new)) => {
-                        session.send_replace(new);
-                        renewed = Instant::now();
-                    }
-                    Ok(None) | Err(_) => return "its session has ended".to_owned(),
-                },
+                Ok(false) => return "its session has ended".to_owned(),
                 Err(error) if error.is_denied() && renewed.elapsed() > TTL => {
                     return format!("the servers refuse its token: {error}");
                 }
                 Err(_) => continue,
             }
             match read(cluster, key, 0).await {
-                Ok((index, Some(entry))) if entry.session == *session.borrow() => {
+                Ok((index, Some(entry))) if entry.session == *session => {
                     if index != known_index {
                         known_index = index;
                         restored.notify_one();
@@ -112,12 +103,11 @@ impl<'a> Lock<'a> {
     }
 
     async fn renew(&self) -> Result<bool, RpcError> {
-        let cluster = self.cluster;
-        let session = self.session.borrow().clone();
+        let Lock { cluster, session, .. } = self;
         let request = SessionSpecificRequest {
             datacenter: cluster.datacenter.clone(),
             session_id: session.clone(),
-            session,
+            session: session.clone(),
             options: cluster.options(),
         };
         let reply: SessionsReply = cluster.rpc.call("Session.Renew", &request).await?;
@@ -126,8 +116,7 @@ impl<'a> Lock<'a> {
 
     /// Gives the lock to the next gateway.
     pub async fn release(self) {
-        let session = self.session.borrow().clone();
-        if let Err(error) = end(self.cluster, session).await {
+        if let Err(error) = end(self.cluster, self.session).await {
             log::debug!("releasing {}: {error}", self.key);
         }
     }

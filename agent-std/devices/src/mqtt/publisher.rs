@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent_rpc::RpcError;
-use tokio::{sync::watch, task::JoinSet};
+use tokio::task::JoinSet;
 
 use super::{
     LOCKS, lock,
@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Publisher {
     cluster: Cluster,
-    session: watch::Receiver<String>,
+    session: String,
     key: String,
     /// What was last logged and sent to the servers.
     list: UnusableList,
@@ -28,10 +28,10 @@ pub(super) struct Publisher {
 
 impl Publisher {
     /// `session` holds the lock of the broker at `place`.
-    pub fn new(cluster: &Cluster, session: watch::Receiver<String>, place: &str) -> Self {
+    pub fn new(cluster: &Cluster, session: &str, place: &str) -> Self {
         Publisher {
             cluster: cluster.clone(),
-            session,
+            session: session.to_owned(),
             key: format!("{LOCKS}{place}{UNUSABLE}"),
             list: UnusableList::default(),
             is_stored: false,
@@ -84,15 +84,13 @@ impl Publisher {
         }
         self.due = now + INTERVAL;
         let list = current();
-        let has_new_session = self.session.has_changed().unwrap_or_default();
-        if self.is_stored && list == self.list && !has_new_session {
+        if self.is_stored && list == self.list {
             return;
         }
         list.log_since(&self.list);
         let value = serde_json::to_vec(&list).ok().filter(|_| list != UnusableList::default());
         self.list = list;
         self.is_stored = false;
-        let session = self.session.borrow_and_update().clone();
-        self.write.spawn(lock::store(self.cluster.clone(), session, self.key.clone(), value));
+        self.write.spawn(lock::store(self.cluster.clone(), self.session.clone(), self.key.clone(), value));
     }
 }

@@ -262,11 +262,11 @@ pub const PARTS: &[Part] = &[
             ("", Instead(ONE, "lictor snapshot save online.snap && sudo systemctl restart lictor")),
             ("mosquitto_pub", Runs(ONE)),
             ("lictor device list", Shows("server-1", "10.0.0.1:1883  critical")),
-            // The gateway does not wait for its next regular reading of the catalog.
-            ("", Instead(ONE, "lictor snapshot restore online.snap")),
-            ("", ShowsInstead("server-1", "lictor device list", "10.0.0.1:1883  critical")),
-            // It has kept what it knew, although the snapshot lacked its session.
-            ("", Instead(ONE, "test $(grep -c 'this agent reads the MQTT broker' /var/log/lictor.log) = 2")),
+            // The snapshot lacks the gateway's session, so only the command can keep the failure.
+            ("", Instead(ONE, "lictor snapshot restore online.snap && lictor device list | grep critical")),
+            ("", ShowsInstead("server-1", "grep -c 'this agent reads the MQTT broker' /var/log/lictor.log", "3")),
+            ("", Instead(ONE, "mosquitto_pub -r -t lamp/status -m online")),
+            ("", ShowsInstead("server-1", "lictor device list", "10.0.0.1:1883  passing")),
             ("", Instead(ONE, "mosquitto_pub -r -n -t homeassistant/light/lamp/config")),
             ("", ShowsInstead("server-1", "echo $(lictor catalog nodes | cut -d ' ' -f 1).", "Node server-1.")),
             ("lictor {", IsValid("server-1")),
