@@ -55,6 +55,8 @@ pub(crate) struct Device {
     pub node: Option<Entry>,
     /// A restore has replaced the node with an older one. `node` is still the newer one, with the older index, and must be written again.
     pub is_undone: bool,
+    /// [`Entry::changed_at`] of the node that this gateway last took over from another one.
+    pub replaced_date: Option<u64>,
     /// When the node was last read. It may be hidden since.
     pub last_seen: Option<Sighting>,
     /// The last accepted report. `None` if there was none since the gateway's start, or if another gateway has heard

@@ -404,6 +404,9 @@ impl Gateway {
                 if change.is_removal {
                     device.node = None;
                 } else {
+                    if let Some(former) = device.node.as_ref().filter(|node| node.gateway != change.entry.gateway) {
+                        device.replaced_date = former.changed_at;
+                    }
                     device.node = Some(Entry { index, ..change.entry });
                     device.end_claim(now, READ_INTERVAL + CLAIM_TIME);
                 }

@@ -16,7 +16,11 @@ impl Device {
         if self.since.is_none() || known.id != found.id || known == found {
             return false;
         }
-        (self.is_undone || shows_restore(known, found, own)) && wins(known, found)
+        // The former gateway may have seen the restore first, and written the report that this one had replaced.
+        let has_returned = found.gateway != known.gateway
+            && found.changed_at != known.changed_at
+            && found.changed_at.is_some_and(|date| Some(date) == self.replaced_date);
+        (self.is_undone || has_returned || shows_restore(known, found, own)) && wins(known, found)
     }
 }
 

@@ -91,3 +91,18 @@ fn the_newer_report_wins_if_the_former_gateway_writes_first() {
     bench.pass(1);
     assert_eq!(bench.end(Ok(())).entry, Entry { index: 200, ..alarm });
 }
+
+#[test]
+fn a_report_that_was_replaced_does_not_return_with_a_higher_index() {
+    // Another date is that of a new report, also if the other gateway's clock is behind.
+    for (date, is_written_again) in [(2, true), (3, false)] {
+        let mut bench = Bench::new();
+        bench.gateway.take_gateways(bench.now, gateways(&["gw", "other"], &[]));
+        bench.node = Some(Entry { changed_at: Some(2), ..entry("other", "02020202", 50) });
+        bench.pass(20);
+        bench.report(Memory::default(), Report { status: Status::Critical, ..SAID });
+        bench.end(Ok(()));
+        bench.restore(Entry { changed_at: Some(date), ..entry("other", "02020202", 200) });
+        assert_eq!(bench.changes.iter().any(|it| it.entry.status == Status::Critical), is_written_again);
+    }
+}
