@@ -38,8 +38,8 @@ pub(in crate::cli) fn has_service() -> bool {
 pub(in crate::cli) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bool, String> {
     for name in install(server, None)?.conflicts {
         context.complain(&format!(
-            "Warning: {} was changed by hand, so it stays. Move your changes to {}, \
-             delete it, and repeat this command",
+            "Warning: {0} was changed by hand, so it stays. Move your changes to {1}, \
+             delete {0}, and repeat this command",
             server.config_dir().join(&name).display(),
             server.master_dir().join(&name).display()
         ));
