@@ -266,6 +266,8 @@ pub const PARTS: &[Part] = &[
             ("apt install", Skips(PACKAGE)),
             ("systemctl start consul", Skips(SYSTEMD)),
             ("", StartsInstead(SERVERS, "consul agent -data-dir=/var/lib/consul -config-dir=/etc/consul.d")),
+            // Consul refuses restores until its leader is established, which a consistent read also needs.
+            ("", ShowsInstead("server-1", "curl --fail 127.0.0.1:8500/v1/kv/app/state?consistent", "app/state")),
             ("consul snapshot restore", Shows("server-1", "Restored snapshot")),
             ("", ShowsInstead("server-3", "consul kv get app/state", "back")),
         ],
