@@ -226,14 +226,16 @@ impl Site {
             self.finds(name)?;
             wait::until(&format!("{name} to obey"), TIMEOUT, || self.cluster().manage(&["device", "identify", name]))?;
         }
-        if self.release != V0_2 {
-            for (name, site) in [("oven", "bolt"), ("pump", "acme"), ("gate", "acme")] {
-                let node = self.cluster().get(&format!("/v1/catalog/node/{name}"))?;
-                wait::check(node["Node"]["Meta"]["site"] == site, || node.to_string())?;
-            }
+        // A mere label only stays as long as no board is bound to a site.
+        let sites: &[_] = match self.release {
+            V0_2 => &[("fridge", "attic")],
+            _ => &[("oven", "bolt"), ("pump", "acme"), ("gate", "acme")],
+        };
+        for (name, site) in sites {
+            let node = self.cluster().get(&format!("/v1/catalog/node/{name}"))?;
+            wait::check(text(&node["Node"]["Meta"], "site") == *site, || node.to_string())?;
         }
-        let node = self.cluster().get("/v1/catalog/node/fridge")?;
-        wait::check(text(&node["Node"]["Meta"], "site") == "attic", || node.to_string())
+        Ok(())
     }
 
     /// The commands of both versions work at every server.
