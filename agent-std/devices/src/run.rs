@@ -16,7 +16,7 @@ use agent_base::{
     },
     msgpack,
 };
-use agent_embedded::sleeping::MAX_DATAGRAM;
+use agent_embedded::sleeping::{MAX_DATAGRAM, Status};
 use agent_rpc::{Rpc, RpcError, acl::own_tokens::OwnTokens};
 use serde::Serialize;
 use tokio::{
@@ -94,6 +94,8 @@ pub(crate) struct Reader {
     pub place: String,
     /// The gateway's node.
     pub node: String,
+    /// The session with which it holds the broker's lock.
+    pub session: Option<String>,
 }
 
 /// What the catalog has.
@@ -383,11 +385,15 @@ impl Cluster {
 
     /// Writes a change, and returns the node's new index.
     async fn write(&self, change: &Change) -> Result<u64, WriteError> {
-        let request = TxnRequest {
-            datacenter: self.datacenter.clone(),
-            ops: Some(change.operations(&self.common)),
-            token: self.tokens.agent(),
-        };
+        let mut operations = change.operations(&self.common);
+        let position_of_fence = operations.len();
+        // A gateway that was paused may not know yet that another one has seen the device fail. A failure is always written,
+        // because a last will comes only once.
+        if change.entry.status != Status::Critical {
+            operations.extend(self.broker.as_ref().and_then(lock::fence));
+        }
+        let request =
+            TxnRequest { datacenter: self.datacenter.clone(), ops: Some(operations), token: self.tokens.agent() };
         let reply: TxnReply = match self.rpc.call("Txn.Apply", &request).await {
             Ok(reply) => reply,
             Err(error) if error.is_denied() => return Err(WriteError::Refused(error.to_string())),
@@ -402,6 +408,7 @@ impl Cluster {
                 let node = reply.results.into_iter().flatten().find_map(|result| result.node);
                 Ok(node.map_or(0, |node| node.modify_index))
             }
+            [error] if usize::try_from(error.op_index) == Ok(position_of_fence) => Err(WriteError::Lost),
             errors => Err(refusal(errors)),
         }
     }

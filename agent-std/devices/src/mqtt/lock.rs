@@ -7,7 +7,7 @@ use agent_base::{
     error_kind::ErrorKind,
     model::{
         ByteString, DirEntriesReply, DirEntry, KeyRequest, KvsRequest, Nanos, QueryOptions, SERF_HEALTH, Session,
-        SessionRequest, SessionSpecificRequest, SessionsReply,
+        SessionRequest, SessionSpecificRequest, SessionsReply, TxnKvOp, TxnOp,
     },
 };
 use agent_rpc::RpcError;
@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{LOCKS, refused_keys};
-use crate::run::Cluster;
+use crate::run::{Cluster, Reader};
 
 /// The session ends if it is not renewed for one to two times this long.
 const TTL: Duration = Duration::from_secs(15);
@@ -122,6 +122,13 @@ impl<'a> Lock<'a> {
     }
 }
 
+/// Returns the operation that fails a transaction if the `reader` has lost its lock. `None`: it has never had one.
+pub(crate) fn fence(reader: &Reader) -> Option<TxnOp> {
+    let key = format!("{LOCKS}{}", reader.place);
+    let dir_ent = DirEntry { key, session: reader.session.clone()?, ..DirEntry::default() };
+    Some(TxnOp { kv: Some(TxnKvOp { verb: "check-session".to_owned(), dir_ent }), ..TxnOp::default() })
+}
+
 /// Returns the node of the gateway that reads a broker.
 pub(crate) async fn holder(cluster: &Cluster, place: &str) -> Result<Option<String>, RpcError> {
     let (_, entry) = read(cluster, &format!("{LOCKS}{place}"), 0).await?;
@@ -171,8 +178,7 @@ async fn try_to_acquire(
     let session = Session {
         name: "device-gateway".to_owned(),
         node: node.to_owned(),
-        // Every write depends on the node's index, so a gateway that does not know yet that it has lost the lock does
-        // no harm.
+        // A gateway that does not know yet that it has lost the lock cannot make a device healthy, see `fence`.
         lock_delay: Nanos::default(),
         behavior: "release".to_owned(),
         ttl: format!("{}s", TTL.as_secs()),

@@ -113,11 +113,11 @@ fn refused_keys(is_refused: bool) -> String {
 /// Adds the devices of a broker to the catalog, whenever this gateway has the lock. It never ends by itself.
 pub async fn read_broker(parts: Parts, broker: Broker, security: Security, problems: watch::Sender<BrokerProblems>) {
     let place = place(&broker, parts.address);
-    let cluster = cluster(&parts, &place);
+    let unlocked = cluster(&parts, &place, None);
     loop {
         let on_answer = |refused| update(&problems, |it| it.refused = refused);
         let mut acquiring =
-            std::pin::pin!(Lock::acquire(&cluster, &parts.node_name, format!("{LOCKS}{place}"), on_answer));
+            std::pin::pin!(Lock::acquire(&unlocked, &parts.node_name, format!("{LOCKS}{place}"), on_answer));
         let lock = match timeout_at(Instant::now() + TURN_PAUSE, &mut acquiring).await {
             Ok(lock) => lock,
             Err(_) => {
@@ -127,6 +127,7 @@ pub async fn read_broker(parts: Parts, broker: Broker, security: Security, probl
             }
         };
         log::info!("this agent reads the MQTT broker {place}");
+        let cluster = cluster(&parts, &place, Some(lock.session().to_owned()));
         let mut reader = Reader::new(&parts, &cluster, &place);
         reader.publisher = Some(Publisher::new(&cluster, lock.session(), &place));
         let restored = reader.restored.clone();
@@ -142,7 +143,7 @@ pub async fn read_broker(parts: Parts, broker: Broker, security: Security, probl
 /// Marks devices as unknown if no gateway reads their broker any more, for agents that read none. It never ends by
 /// itself.
 pub async fn watch_abandoned(parts: Parts) {
-    let cluster = cluster(&parts, "");
+    let cluster = cluster(&parts, "", None);
     let mut reader = Reader::new(&parts, &cluster, "");
     loop {
         reader.begin_calls();
@@ -164,7 +165,7 @@ fn place(broker: &Broker, own: IpAddr) -> String {
     }
 }
 
-fn cluster(parts: &Parts, place: &str) -> Cluster {
+fn cluster(parts: &Parts, place: &str, session: Option<String>) -> Cluster {
     let Parts { datacenter, rpc, tokens, node_name, powerless, .. } = parts.clone();
     let common = Map::from([(DEVICE.to_owned(), MQTT.to_owned())]);
     Cluster {
@@ -173,7 +174,7 @@ fn cluster(parts: &Parts, place: &str) -> Cluster {
         rpc,
         tokens,
         common,
-        broker: Some(run::Reader { place: place.to_owned(), node: node_name }),
+        broker: Some(run::Reader { place: place.to_owned(), node: node_name, session }),
     }
 }
 
@@ -258,7 +259,7 @@ impl<'a> Reader<'a> {
 
     /// Whether the servers confirm that this gateway has the lock.
     async fn holds_lock(&self) -> bool {
-        let Some(run::Reader { place, node }) = &self.cluster.broker else { return false };
+        let Some(run::Reader { place, node, .. }) = &self.cluster.broker else { return false };
         lock::holder(self.cluster, place).await.is_ok_and(|holder| holder.as_ref() == Some(node))
     }
 

@@ -519,7 +519,7 @@ async fn without_the_broker_its_devices_are_critical_after_a_minute() {
         powerless: Arc::new(HashSet::new),
         is_powerless: watch::Sender::new(false),
     };
-    let cluster = cluster(&parts, "127.0.0.1:1");
+    let cluster = cluster(&parts, "127.0.0.1:1", None);
     // Nobody listens on this port.
     let broker = Broker::parse("mqtt://lictor:xyzzy@127.0.0.1:1", "").unwrap();
     let (start, problems) = (Instant::now(), watch::Sender::default());
