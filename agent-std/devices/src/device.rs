@@ -1,7 +1,6 @@
 //! What the gateway knows about one device, and which change of the catalog is due for it.
 
 mod delayed;
-mod restored;
 
 use std::{
     collections::HashSet,
@@ -53,10 +52,6 @@ pub(crate) struct Device {
     pub record: Option<(u64, Record)>,
     /// The node and check as they were last read or written.
     pub node: Option<Entry>,
-    /// A restore has replaced the node with an older one. `node` is still the newer one, with the older index, and must be written again.
-    pub is_undone: bool,
-    /// [`Entry::changed_at`] of the node that this gateway last took over from another one.
-    pub replaced_date: Option<u64>,
     /// When the node was last read. It may be hidden since.
     pub last_seen: Option<Sighting>,
     /// The last accepted report. `None` if there was none since the gateway's start, or if another gateway has heard
@@ -140,8 +135,6 @@ enum News {
     Gone,
     /// That this gateway looks after it now. If the former one still hears it, it takes the node back.
     Claim,
-    /// What the node had before a restore.
-    Undone,
 }
 
 /// The next thing to do for a device.
@@ -243,15 +236,6 @@ impl Device {
 
     /// Returns the next change, and when it is due.
     fn news(&self, own: &Own, now: Duration) -> Option<(Duration, News)> {
-        let news = self.news_of_device(own, now);
-        if self.is_undone && news.is_none_or(|(due, _)| due > now) {
-            return Some((Duration::ZERO, News::Undone));
-        }
-        news
-    }
-
-    /// Returns the next change that a report or the device's silence causes, and when it is due.
-    fn news_of_device(&self, own: &Own, now: Duration) -> Option<(Duration, News)> {
         self.since?;
         let Some(end) = self.end(own) else {
             let has_left = self.said.is_some() && self.node.is_some();
@@ -314,7 +298,6 @@ impl Device {
         let index = self.node.as_ref().map_or(0, |node| node.index);
         let (changed_at, report_delay) = self.dates_to_write(own, now, date);
         let mut entry = match (&self.said, &self.node) {
-            (_, Some(node)) if news == News::Undone => node.clone(),
             (Some(said), _) => Entry {
                 index,
                 address: said.address.clone(),
@@ -375,13 +358,6 @@ impl Device {
             return;
         }
         self.unclear.take_if(|since| *since <= asked);
-        self.is_undone = found.as_ref().is_some_and(|found| self.is_newer_than(found, own));
-        if self.is_undone
-            && let (Some(node), Some(found)) = (&mut self.node, &found)
-        {
-            node.index = found.index;
-            return;
-        }
         let is_leaving = self.said.as_ref().is_some_and(|said| said.within == 0);
         if found.is_none() && own.reads_broker && self.is_refused && is_leaving {
             // The node may only be hidden from the token. The next attempt to remove it tells.

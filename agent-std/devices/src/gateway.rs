@@ -400,13 +400,9 @@ impl Gateway {
                 }
                 (device.written, device.conflicts, device.is_refused) = (Some(now), 0, false);
                 device.is_unwritten = false;
-                device.is_undone = false;
                 if change.is_removal {
                     device.node = None;
                 } else {
-                    if let Some(former) = device.node.as_ref().filter(|node| node.gateway != change.entry.gateway) {
-                        device.replaced_date = former.changed_at;
-                    }
                     device.node = Some(Entry { index, ..change.entry });
                     device.end_claim(now, READ_INTERVAL + CLAIM_TIME);
                 }

@@ -4,10 +4,9 @@ use std::borrow::Cow;
 
 use agent_base::{model::ByteString, site};
 use agent_embedded::sleeping::{Key, MAX_NAME, MAX_TEXT};
+pub use agent_health::device::KEYS;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-/// The keys of all records begin with this. The name of the device follows.
-pub const KEYS: &str = "lictor/devices/";
 /// Maximum number of services of a device.
 pub const MAX_SERVICES: usize = 8;
 

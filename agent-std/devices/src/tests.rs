@@ -1,7 +1,5 @@
 //! Tests the rules for reports, and what the gateway writes into the catalog.
 
-mod restore;
-
 use std::{
     net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},

@@ -10,6 +10,8 @@ use serde::Serialize;
 
 use super::reported;
 
+/// The keys with the records of sleeping devices begin with this. The name follows.
+pub const KEYS: &str = "lictor/devices/";
 /// Node metadata: how the device reports. Other nodes may have it as a label, so ask [`NodeKind`](crate::NodeKind).
 pub const DEVICE: &str = "device";
 /// The value of [`DEVICE`] for devices that report by datagrams.

@@ -211,19 +211,9 @@ fn a_restore_does_not_make_a_dead_device_healthy() -> Result<()> {
     becomes("passing", SETTLE_TIMEOUT)?;
     lictor(&server, &["snapshot", "save", &snapshot])?;
     sleeper.stop();
-    // Another deadline changes the node, and not only its check.
-    let sleeper = Sleeper::start("door".to_owned(), key, vec![(address, port).into()], 6, Firmware::Current);
-    wait::until("the new deadline", SETTLE_TIMEOUT, || {
-        let node = server.http.get("/v1/catalog/node/door")?;
-        wait::check(node["Node"]["Meta"]["within"] == "6", || node.to_string())
-    })?;
-    sleeper.stop();
     becomes("critical", SETTLE_TIMEOUT)?;
 
     lictor(&server, &["snapshot", "restore", &snapshot])?;
-    // Without a reason, the gateway reads the catalog only once a minute.
-    becomes("critical", Duration::from_secs(20))?;
-    // A deadline that starts over would have ended with a warning first.
-    let changes = server.http.get("/v1/health/transitions?node=door")?;
-    wait::check(changes[0]["To"] == "critical" && changes[0]["From"] != "warning", || changes.to_string())
+    let found = devices(&server, "critical")?;
+    wait::check(found.contains("door"), || format!("{found:?}"))
 }

@@ -22,7 +22,7 @@ use crate::{
 const NEWEST_FOR: Duration = Duration::from_secs(3);
 
 /// The clocks of gateways may differ by this many seconds.
-pub(super) const CLOCK_TOLERANCE: u64 = 2;
+const CLOCK_TOLERANCE: u64 = 2;
 
 /// An unwritten report whose record is hidden or deleted. Without the record, it could bring back a removed device.
 pub(crate) struct SetAside {
@@ -50,7 +50,7 @@ fn unix_seconds(date: SystemTime, age: Duration) -> u64 {
 }
 
 /// A worse status has a greater number.
-pub(super) fn severity(status: Status) -> u8 {
+fn severity(status: Status) -> u8 {
     match status {
         Status::Passing => 0,
         Status::Warning => 1,

@@ -8,7 +8,10 @@
 
 use std::{io::Read, sync::Arc};
 
-use agent_base::{clock::UnixTime, model::DirEntry};
+use agent_base::{
+    clock::UnixTime,
+    model::{DirEntry, HealthCheck},
+};
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use serde::{Deserialize, Serialize};
@@ -19,7 +22,7 @@ use super::{
     kv::with_prefix,
     read_ahead::ReadAhead,
     snapshot_format,
-    tables::{Change, Staged, State},
+    tables::{Change, NodeEntry, Staged, State, fold},
 };
 
 /// One piece of an archive.
@@ -43,7 +46,38 @@ impl RestorePiece {
     }
 }
 
+/// What the leader changes about a node of an archive before the restore.
+#[derive(Debug)]
+pub enum NodeEdit<'a> {
+    /// Takes a live node, and its check with this ID. Its services are only taken if the archive lacks the node.
+    Keep(&'a NodeEntry, &'a str),
+    /// Replaces a check.
+    SetCheck(Box<HealthCheck>),
+    /// Removes the node with this name.
+    Remove(String),
+}
+
 impl Change {
+    fn keep_node(&mut self, live: &NodeEntry, check_id: &str) -> Result<(), Refusal> {
+        let key = fold(&live.node.node);
+        let is_new = !self.state.nodes.contains_key(&key);
+        self.put_node((*live.node).clone())?;
+        if is_new {
+            live.services.iter().try_for_each(|service| self.put_service(&key, service.to_model()))?;
+        }
+        // With the same indexes and times, whoever writes this node sees no change.
+        self.with_node(&key, |entry| {
+            entry.node = Arc::clone(&live.node);
+            entry.checks.remove(check_id);
+            entry.checks.extend(live.checks.get(check_id).cloned());
+            entry.transitions.remove(check_id);
+            if let Some((id, transitions)) = live.transitions.get_key_value(check_id) {
+                entry.transitions.insert(Arc::clone(id), Arc::clone(transitions));
+            }
+        });
+        Ok(())
+    }
+
     /// Stores a piece. After the last one, the tables of the archive replace the current ones, and the result is
     /// `true`.
     ///
@@ -113,6 +147,25 @@ impl State {
             }
         }
         change.state
+    }
+
+    /// Returns the state of an archive with these changes of its nodes, at the time `unix_millis`.
+    ///
+    /// # Errors
+    /// The catalog's rules refuse one of them.
+    pub fn with_nodes(self, edits: Vec<NodeEdit<'_>>, unix_millis: u64) -> Result<State, Refusal> {
+        if edits.is_empty() {
+            return Ok(self);
+        }
+        let mut change = Change::new(&self, self.newest_index(), unix_millis);
+        for edit in edits {
+            match edit {
+                NodeEdit::Keep(live, check_id) => change.keep_node(live, check_id)?,
+                NodeEdit::SetCheck(check) => change.put_check(&fold(&check.node), *check)?,
+                NodeEdit::Remove(name) => _ = change.remove_node(&fold(&name)),
+            }
+        }
+        Ok(change.state)
     }
 
     /// Whether a restore has begun, and is not complete.
