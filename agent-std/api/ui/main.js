@@ -4,11 +4,10 @@ import { Failure, SILENCE, agent, applyTheme, call, isAnonymous, onTokenChange }
 import { h, render } from './dom.js';
 import { shortcuts } from './keys.js';
 import { follow, isCrowded } from './live.js';
-import { menu, resetMenu, updateMenu } from './menu.js';
 import { announce, attempt, logIn, manual, path } from './parts.js';
 import { moment, say, span, titles } from './text.js';
 import { failed, notice } from './states.js';
-import { find, load, names } from './routes.js';
+import { find, load, menu, names, resetMenu, updateMenu } from './routes.js';
 
 /**
  * @typedef {object} Page a page, as the functions in `page/` and `later/` return it

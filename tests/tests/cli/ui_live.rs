@@ -157,17 +157,7 @@ fn a_day_is_seen_at_a_glance() {
     browser.resize(1000, 620).unwrap();
     browser.open(&agent.http, "/ui/").unwrap();
     browser
-        .sees(&[
-            "9 services",
-            "40 nodes",
-            "2 critical",
-            "1 warning",
-            "2 warning",
-            "10 min",
-            "2 h",
-            "1 h",
-            "s1 ★ leader",
-        ])
+        .sees(&["9 services", "40 nodes", "2 critical", "1 warning", "2 warning", "10 min", "2 h", "1 h", "1 server"])
         .unwrap();
     wait_for_history(&agent.http, "node=n15").unwrap();
     browser.open(&agent.http, "/ui/dc1/nodes/n15").unwrap();

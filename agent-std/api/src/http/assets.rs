@@ -48,7 +48,6 @@ const FILES: &[(&str, &[u8])] = files![
     "later/watch.js",
     "live.js",
     "main.js",
-    "menu.js",
     "page/day.js",
     "page/history.js",
     "page/lists.js",

@@ -56,7 +56,7 @@ const identify = (view, name) =>
 /** The number and the reason of a start. @param {string} [text] */
 const start = (text = '') => [text.split(' ')[0], text.split(' ').slice(1).join(' ')];
 
-/** Whether a check of a restarted board has a result, and no uptime from before. @param {import('../parts.js').Check} check */
+/** Whether a check of a restarted board has a result, and no uptime from before. @param {{CheckID: string, Status: string, Output: string}} check */
 function isOfNewStart({ CheckID, Status, Output }) {
   if (Status === 'critical' && !Output) return false;
   return CheckID !== 'board' || ['0m', '1m', undefined].includes(reported(Output).uptime);

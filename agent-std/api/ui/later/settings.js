@@ -2,8 +2,8 @@
 
 import { applyTheme, chosen, token } from '../api.js';
 import { h } from '../dom.js';
-import { menu } from '../menu.js';
 import { announce, manual, short } from '../parts.js';
+import { menu } from '../routes.js';
 import { isUnknownToken, notice, tokenField } from '../states.js';
 import { say, titles } from '../text.js';
 import { keepSearches, searches } from '../page/lists.js';
