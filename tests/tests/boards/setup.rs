@@ -195,6 +195,12 @@ fn notify_setup_can_be_interrupted_recognises_ntfy_and_outlasts_a_repair() {
         StartsInstead(ONE, OWN_NTFY),
         ShowsInstead("server-1", "lictor notify setup http://127.0.0.1:9001/home", "Alerts are on"),
         run("grep '^TEST' message && grep 'format = .text.' $OWN/config/alerts.hcl"),
+        // Edits by hand are not overwritten, whether the file is the installed one or its master copy.
+        run("echo '# mine' >> $OWN/config/alerts.hcl && fails 'changed by hand' lictor notify setup"),
+        run("! lictor notify setup 2>&1 | grep 'may remain'"),
+        run("echo 'node_meta { room = \"hall\" }' >> $OWN/cluster/server-1/alerts.hcl"),
+        run("fails 'cluster/server-1/alerts.hcl has settings' lictor notify setup"),
+        run("sed -i '$d' $OWN/config/alerts.hcl $OWN/cluster/server-1/alerts.hcl"),
         // No backup has the alerts or this key yet, and a revoked token does not mean that the data is lost.
         run("lictor kv put colour blue && cat $OWN/cluster/backup-token > revoked"),
         run(REVOKE),

@@ -1,6 +1,9 @@
 //! `notify setup`: makes the server of `setup` send alerts to a URL, and tests that.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use agent_base::text::hex;
 use agent_config::load::{self, Format};
@@ -73,6 +76,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let path = server.master_dir().join(FILE);
     let before = path.exists().then(|| short(&path, &path.display().to_string())).transpose()?;
     let mut settings = settings(present_settings(&server)?, given, matches)?;
+    // A file that was changed by hand is refused before there is anything to revert.
+    control::install_for_reload(&mut server, FILE)?;
     let interrupt = Interrupt::listen()?;
     if let Err(why) = apply(context, &mut server, &mut settings, &interrupt) {
         let reverted = revert(context, &mut server, &path, before.as_deref());
@@ -101,13 +106,15 @@ fn given_url(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Option<S
     }
 }
 
-/// Returns the block `notify` that the server has now.
+/// Returns the block `notify` of the server. The master copy of a file counts, also if it is not installed yet.
 fn present_settings(server: &Server) -> Result<Map<String, Value>, String> {
-    let folder = server.config_dir();
-    let names = file_names(&folder).map_err(|error| format!("Error reading {}: {error}", folder.display()))?;
+    let mut paths = BTreeMap::new();
+    for folder in [server.config_dir(), server.master_dir()] {
+        let names = file_names(&folder).map_err(|error| format!("Error reading {}: {error}", folder.display()))?;
+        paths.extend(names.into_iter().map(|name| (name.clone(), folder.join(name))));
+    }
     let mut present = Map::new();
-    for name in names {
-        let path = folder.join(&name);
+    for (name, path) in paths {
         let Some(format) = Format::of(&path) else { continue };
         let values = load::parse(&load::read(&path)?, format).map_err(|why| format!("{}: {why}", path.display()))?;
         let Some(block) = values["lictor"]["notify"].as_object() else { continue };

@@ -60,11 +60,11 @@ pub(in crate::cli) fn start(context: &mut Context<'_>, server: &mut Server) -> R
     Ok(must_start)
 }
 
-/// Installs the config files, and reloads the server. `file` is the one that a reload applies.
+/// Installs the config files. `file` is the one that a reload applies.
 ///
 /// # Errors
-/// A file cannot be copied, was changed by hand, or the server refuses it.
-pub(in crate::cli) fn reload(context: &Context<'_>, server: &mut Server, file: &str) -> Result<(), String> {
+/// A file cannot be copied, or that one was changed by hand.
+pub(in crate::cli) fn install_for_reload(server: &mut Server, file: &str) -> Result<(), String> {
     if install(server, Some(file))?.conflicts.iter().any(|name| name == file) {
         let path = server.config_dir().join(file);
         return Err(format!(
@@ -72,6 +72,15 @@ pub(in crate::cli) fn reload(context: &Context<'_>, server: &mut Server, file: &
             path.display()
         ));
     }
+    Ok(())
+}
+
+/// Installs the config files, and reloads the server. `file` is the one that a reload applies.
+///
+/// # Errors
+/// A file cannot be copied, was changed by hand, or the server refuses it.
+pub(in crate::cli) fn reload(context: &Context<'_>, server: &mut Server, file: &str) -> Result<(), String> {
+    install_for_reload(server, file)?;
     if server.record.runner == Runner::Systemd {
         // This lets the agent read new files, but does not wait for it.
         systemctl(&["reload", "lictor"])?;
