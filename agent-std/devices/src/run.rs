@@ -408,14 +408,19 @@ impl Cluster {
                 let node = reply.results.into_iter().flatten().find_map(|result| result.node);
                 Ok(node.map_or(0, |node| node.modify_index))
             }
-            [error] if usize::try_from(error.op_index) == Ok(position_of_fence) => Err(WriteError::Lost),
-            errors => Err(refusal(errors)),
+            errors => Err(refusal(errors, position_of_fence)),
         }
     }
 }
 
 /// Returns why a transaction failed.
-fn refusal(errors: &[TxnError]) -> WriteError {
+fn refusal(errors: &[TxnError], position_of_fence: usize) -> WriteError {
+    if let [error] = errors
+        && usize::try_from(error.op_index) == Ok(position_of_fence)
+        && ErrorKind::of(&error.what) != ErrorKind::Denied
+    {
+        return WriteError::Lost;
+    }
     if errors.iter().any(|error| error.op_index == 0 && ErrorKind::of(&error.what) == ErrorKind::StaleIndex) {
         return WriteError::Node;
     }
@@ -433,11 +438,14 @@ mod tests {
 
     #[test]
     fn reasons_for_failed_changes_are_told_apart() {
-        let of = |op_index, what: &str| refusal(&[TxnError { op_index, what: what.to_owned() }]);
+        let of = |op_index, what: &str| refusal(&[TxnError { op_index, what: what.to_owned() }], 2);
         assert_eq!(of(0, "failed to set node \"kitchen\", index is stale"), WriteError::Node);
         let key = "key \"lictor/devices/kitchen\"";
         assert_eq!(of(1, &format!("failed index check for {key}, current modify index 9 != 5")), WriteError::Record);
         assert_eq!(of(1, &format!("failed to check index, {key} doesn't exist")), WriteError::Record);
-        assert_eq!(of(0, "Permission denied"), WriteError::Refused("Permission denied".to_owned()));
+        assert_eq!(of(2, &format!("failed session check for {key}, current session \"b\" != \"a\"")), WriteError::Lost);
+        for position in [0, 2] {
+            assert_eq!(of(position, "Permission denied"), WriteError::Refused("Permission denied".to_owned()));
+        }
     }
 }

@@ -519,13 +519,16 @@ async fn without_the_broker_its_devices_are_critical_after_a_minute() {
         powerless: Arc::new(HashSet::new),
         is_powerless: watch::Sender::new(false),
     };
-    let cluster = cluster(&parts, "127.0.0.1:1", None);
+    let cluster = cluster(&parts, "127.0.0.1:1", Some("s".to_owned()));
     // Nobody listens on this port.
     let broker = Broker::parse("mqtt://lictor:xyzzy@127.0.0.1:1", "").unwrap();
     let (start, problems) = (Instant::now(), watch::Sender::default());
     Reader::new(&parts, &cluster, "127.0.0.1:1").read(&broker, &Security::default(), &problems).await;
     assert!((60..70).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
     let change = changes.recv().await.unwrap().ops.unwrap();
+    let fence =
+        change.last().and_then(|operation| operation.kv.as_ref()).expect("only a failure is written without the lock");
+    assert_eq!((fence.verb.as_str(), fence.dir_ent.session.as_str()), ("check-session", "s"));
     let check = change.into_iter().find_map(|operation| operation.check).unwrap().check;
     assert_eq!((check.node.as_str(), check.status.as_str()), ("lamp", "warning"));
     assert!(check.output.starts_with("unknown: the MQTT broker 127.0.0.1:1 cannot be reached: "), "{}", check.output);
