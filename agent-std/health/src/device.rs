@@ -12,6 +12,8 @@ use super::reported;
 
 /// The keys with the records of sleeping devices begin with this. The name follows.
 pub const KEYS: &str = "lictor/devices/";
+/// The keys that decide which gateway reads a broker begin with this. `HOST:PORT` follows.
+pub const LOCKS: &str = "lictor/mqtt/";
 /// Node metadata: how the device reports. Other nodes may have it as a label, so ask [`NodeKind`](crate::NodeKind).
 pub const DEVICE: &str = "device";
 /// The value of [`DEVICE`] for devices that report by datagrams.

@@ -142,6 +142,14 @@ fn devices_behind_a_broker_are_nodes() {
     broker.write("homeassistant/switch/0x00158d0001a2b3c4/switch/config", "").unwrap();
     shows(&server, "that the plug is removed", &rest).unwrap();
 
+    let snapshot = broker.folder().join("snapshot").display().to_string();
+    let snapshots = |verb: &str| {
+        let address = format!("-http-addr={}", server.http.address());
+        let output = Command::new(Program::Lictor.program()?).args(["snapshot", verb, &address, &snapshot]).output()?;
+        wait::check(output.status.success(), || String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    snapshots("save").unwrap();
+
     // Another gateway takes over, and finds everything as it is.
     let first = reader(&server, &broker).unwrap();
     let index = gateways.iter().position(|gateway| gateway.name == first).expect("a gateway reads the broker");
@@ -154,6 +162,14 @@ fn devices_behind_a_broker_are_nodes() {
     broker.write("a0b1c2d3e4f5/status", "online").unwrap();
     let now = [("door", passing), ("kitchen-lamp", passing), ("lictor-1-c0de", passing), ("meter", critical)];
     shows(&server, "the lamp", &now).unwrap();
+
+    // A restore changes neither the states nor the reader, so a last will right after it counts.
+    snapshots("restore").unwrap();
+    assert_ne!(reader(&server, &broker).unwrap(), first);
+    assert!(devices(&server).unwrap().iter().map(|(node, status)| (node.as_str(), status.as_str())).eq(now));
+    assert!(broker.command("mosquitto_pub").args(["-t", "0xc0de/status", "-m", "offline"]).status().unwrap().success());
+    let now = [("door", passing), ("kitchen-lamp", passing), ("lictor-1-c0de", critical), ("meter", critical)];
+    shows(&server, "a last will that is not retained", &now).unwrap();
 
     for agent in gateways.iter().chain([&server]) {
         assert!(!agent.log().contains(Broker::PASSWORD), "{} logs the password", agent.name);

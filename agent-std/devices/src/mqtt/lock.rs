@@ -74,7 +74,8 @@ impl<'a> Lock<'a> {
     /// Returns when the lock is lost, and why. While the servers do not answer, the gateway keeps reading the broker,
     /// because a last will that is not retained comes only once.
     ///
-    /// It wakes `restored` if the index of the key changes, which our servers raise after a restore.
+    /// It wakes `restored` if the index of the key changes, which our servers raise after a restore. That has undone what was written
+    /// while it ran.
     pub async fn lost(&self, restored: &Notify) -> String {
         let Lock { cluster, key, session } = self;
         let mut renewed = Instant::now();

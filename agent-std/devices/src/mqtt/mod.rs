@@ -45,6 +45,7 @@ use std::{
 
 use agent_base::{long_work, model::Map};
 use agent_config::Broker;
+pub use agent_health::device::LOCKS;
 use agent_rpc::tls::Security;
 use tokio::{
     sync::{Notify, watch},
@@ -69,8 +70,6 @@ use crate::{
     run::{self, Cluster, Done, Parts, end_call},
 };
 
-/// The keys that decide which gateway reads a broker begin with this. `HOST:PORT` follows.
-pub const LOCKS: &str = "lictor/mqtt/";
 /// After this time without the broker, its devices are unknown, and another gateway may try.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// By this time after connecting, devices have announced themselves and have spoken, even if the broker has forgotten

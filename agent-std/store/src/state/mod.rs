@@ -60,7 +60,7 @@ pub use journal::{CatalogStep, NodeChange, NodeKey, NodePart, NodeVersion, Nodes
 pub use load::Detail;
 pub use machine::Machine;
 pub use records::{CheckRecord, HasId, ServiceRecord};
-pub use restore::{NodeEdit, RestorePiece};
+pub use restore::{ArchiveEdit, RestorePiece};
 pub use size::RECORD_SIZE;
 pub use snapshot_format::RestoreError;
 use tables::Change;

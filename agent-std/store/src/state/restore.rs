@@ -10,7 +10,7 @@ use std::{io::Read, sync::Arc};
 
 use agent_base::{
     clock::UnixTime,
-    model::{DirEntry, HealthCheck},
+    model::{DirEntry, HealthCheck, Session},
 };
 use bytes::Bytes;
 use flate2::read::GzDecoder;
@@ -46,15 +46,17 @@ impl RestorePiece {
     }
 }
 
-/// What the leader changes about a node of an archive before the restore.
+/// What the leader changes in the state of an archive before the restore.
 #[derive(Debug)]
-pub enum NodeEdit<'a> {
-    /// Takes a live node, and its check with this ID. Its services are only taken if the archive lacks the node.
-    Keep(&'a NodeEntry, &'a str),
+pub enum ArchiveEdit<'a> {
+    /// Takes a live node, and its check with this ID. Its services and other checks are only taken if the archive lacks the node.
+    KeepNode(&'a NodeEntry, &'a str),
+    /// Takes a live key with the session that holds it, unless the archive lacks what that session depends on.
+    KeepLock(&'a DirEntry, &'a Session),
     /// Replaces a check.
     SetCheck(Box<HealthCheck>),
     /// Removes the node with this name.
-    Remove(String),
+    RemoveNode(String),
 }
 
 impl Change {
@@ -64,6 +66,7 @@ impl Change {
         self.put_node((*live.node).clone())?;
         if is_new {
             live.services.iter().try_for_each(|service| self.put_service(&key, service.to_model()))?;
+            live.checks.iter().try_for_each(|check| self.put_check(&key, check.to_stored_model()))?;
         }
         // With the same indexes and times, whoever writes this node sees no change.
         self.with_node(&key, |entry| {
@@ -76,6 +79,12 @@ impl Change {
             }
         });
         Ok(())
+    }
+
+    fn keep_lock(&mut self, live: &DirEntry, session: &Session) {
+        if self.state.sessions.contains_key(session.id.as_str()) || self.session("create", session.clone()).is_ok() {
+            self.kv_put(live.clone());
+        }
     }
 
     /// Stores a piece. After the last one, the tables of the archive replace the current ones, and the result is
@@ -149,20 +158,21 @@ impl State {
         change.state
     }
 
-    /// Returns the state of an archive with these changes of its nodes, at the time `unix_millis`.
+    /// Returns the state of an archive with these changes, at the time `unix_millis`.
     ///
     /// # Errors
     /// The catalog's rules refuse one of them.
-    pub fn with_nodes(self, edits: Vec<NodeEdit<'_>>, unix_millis: u64) -> Result<State, Refusal> {
+    pub fn with_edits(self, edits: Vec<ArchiveEdit<'_>>, unix_millis: u64) -> Result<State, Refusal> {
         if edits.is_empty() {
             return Ok(self);
         }
         let mut change = Change::new(&self, self.newest_index(), unix_millis);
         for edit in edits {
             match edit {
-                NodeEdit::Keep(live, check_id) => change.keep_node(live, check_id)?,
-                NodeEdit::SetCheck(check) => change.put_check(&fold(&check.node), *check)?,
-                NodeEdit::Remove(name) => _ = change.remove_node(&fold(&name)),
+                ArchiveEdit::KeepNode(live, check_id) => change.keep_node(live, check_id)?,
+                ArchiveEdit::KeepLock(live, session) => change.keep_lock(live, session),
+                ArchiveEdit::SetCheck(check) => change.put_check(&fold(&check.node), *check)?,
+                ArchiveEdit::RemoveNode(name) => _ = change.remove_node(&fold(&name)),
             }
         }
         Ok(change.state)

@@ -262,9 +262,7 @@ pub const PARTS: &[Part] = &[
             ("", Instead(ONE, "lictor snapshot save online.snap && sudo systemctl restart lictor")),
             ("mosquitto_pub", Runs(ONE)),
             ("lictor device list", Shows("server-1", "10.0.0.1:1883  critical")),
-            // The snapshot lacks the gateway's session, so that starts over.
             ("", Instead(ONE, "lictor snapshot restore online.snap && lictor device list | grep critical")),
-            ("", ShowsInstead("server-1", "grep -c 'this agent reads the MQTT broker' /var/log/lictor.log", "3")),
             ("", Instead(ONE, "mosquitto_pub -r -t lamp/status -m online")),
             ("", ShowsInstead("server-1", "lictor device list", "10.0.0.1:1883  passing")),
             ("", Instead(ONE, "mosquitto_pub -r -n -t homeassistant/light/lamp/config")),
