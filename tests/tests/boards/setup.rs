@@ -201,6 +201,8 @@ fn notify_setup_can_be_interrupted_recognises_ntfy_and_outlasts_a_repair() {
         run("echo 'node_meta { room = \"hall\" }' >> $OWN/cluster/server-1/alerts.hcl"),
         run("fails 'cluster/server-1/alerts.hcl has settings' lictor notify setup"),
         run("sed -i '$d' $OWN/config/alerts.hcl $OWN/cluster/server-1/alerts.hcl"),
+        run("echo 'lictor { notify { after = \"1m\" } }' >> $OWN/config/agent.hcl"),
+        run("fails 'config/agent.hcl has settings' lictor notify setup && sed -i '$d' $OWN/config/agent.hcl"),
         // No backup has the alerts or this key yet, and a revoked token does not mean that the data is lost.
         run("lictor kv put colour blue && cat $OWN/cluster/backup-token > revoked"),
         run(REVOKE),

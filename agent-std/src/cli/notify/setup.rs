@@ -1,9 +1,6 @@
 //! `notify setup`: makes the server of `setup` send alerts to a URL, and tests that.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use agent_base::text::hex;
 use agent_config::load::{self, Format};
@@ -106,19 +103,19 @@ fn given_url(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Option<S
     }
 }
 
-/// Returns the block `notify` of the server. The master copy of a file counts, also if it is not installed yet.
+/// Returns the block `notify` of the server. The master copy counts, also if it is not installed yet.
 fn present_settings(server: &Server) -> Result<Map<String, Value>, String> {
-    let mut paths = BTreeMap::new();
-    for folder in [server.config_dir(), server.master_dir()] {
+    let mut paths = Vec::new();
+    for folder in [server.master_dir(), server.config_dir()] {
         let names = file_names(&folder).map_err(|error| format!("Error reading {}: {error}", folder.display()))?;
-        paths.extend(names.into_iter().map(|name| (name.clone(), folder.join(name))));
+        paths.extend(names.into_iter().map(|name| folder.join(name)));
     }
-    let mut present = Map::new();
-    for (name, path) in paths {
+    let mut present = None;
+    for path in paths {
         let Some(format) = Format::of(&path) else { continue };
         let values = load::parse(&load::read(&path)?, format).map_err(|why| format!("{}: {why}", path.display()))?;
         let Some(block) = values["lictor"]["notify"].as_object() else { continue };
-        let is_ours = name == FILE
+        let is_ours = path.ends_with(FILE)
             && values.as_object().is_some_and(|all| all.len() == 1)
             && values["lictor"].as_object().is_some_and(|all| all.len() == 1)
             && !block.contains_key("args");
@@ -128,9 +125,9 @@ fn present_settings(server: &Server) -> Result<Map<String, Value>, String> {
                 path.display()
             ));
         }
-        present.clone_from(block);
+        present.get_or_insert_with(|| block.clone());
     }
-    Ok(present)
+    Ok(present.unwrap_or_default())
 }
 
 /// Adds the arguments to the `present` settings.
