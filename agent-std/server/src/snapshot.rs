@@ -332,7 +332,7 @@ fn packed(archive: &[u8], live: &State) -> Result<Packed, String> {
             .map_err(|error| error.to_string())?;
     // A removed board stays out. The leader changes the archive, so that servers of any version get the same state.
     let state = state.with_revocations(live, REVOKED_KEYS, |secret| revoked_key(&Keys::of(secret).id()));
-    let edits = devices::edits(&state, meta.saved_at(), live);
+    let edits = devices::edits(&state, live);
     let state = state.with_edits(edits, now).map_err(|why| format!("failed to keep the states of devices: {why}"))?;
     // If gzip has saved less than a third, as with keys or archives as values, it is not worth the seconds that it takes.
     let is_dense = archive.len() as u64 > meta.size.unsigned_abs() / 3 * 2;

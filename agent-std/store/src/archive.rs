@@ -60,13 +60,6 @@ pub struct Meta {
     pub size: i64,
 }
 
-impl Meta {
-    /// When the snapshot was saved, in Unix milliseconds. `None` if its ID has another form.
-    pub fn saved_at(&self) -> Option<u64> {
-        self.id.split('-').nth(2)?.parse().ok()
-    }
-}
-
 /// The servers of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

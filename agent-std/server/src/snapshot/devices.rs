@@ -1,8 +1,9 @@
 //! Keeps the states of sleeping and MQTT devices out of a restore.
 //!
 //! Agents register their checks again, but a device may not report for a month, and a last will comes only once. So the catalog is
-//! the only home of these states. The live catalog is usually the newer one, but not on a new disk or an old image. So a device only
-//! gets a better status than in the archive if it has recovered since. One that only the archive has becomes unknown.
+//! the only home of these states. The live catalog is usually the newer one, but not on a new disk or an old image. So the rule is
+//! that a restore ends no failure: a live one always stays, and the archive's stays unless the live history has seen it. A device
+//! that only the archive has becomes unknown.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,7 +12,7 @@ use agent_base::{
     severity::Severity,
 };
 use agent_health::device::{BROKER, CHECK, DEVICE, DeviceOutput, IDENTIFIER, KEYS, LOCKS, MQTT, UDP};
-use agent_store::state::{ArchiveEdit, CheckRecord, NodeEntry, State};
+use agent_store::state::{ArchiveEdit, CheckRecord, NodeEntry, State, history::Scope};
 
 const UNHEARD: &str = "it has not reported since the restore";
 
@@ -22,33 +23,42 @@ struct Device<'a> {
     check: &'a CheckRecord,
 }
 
-/// Returns what to change in the state of an `archive`, which was `saved_at` this time in Unix milliseconds.
-pub(super) fn edits<'a>(archive: &State, saved_at: Option<u64>, live: &'a State) -> Vec<ArchiveEdit<'a>> {
+/// Returns what to change in the state of an `archive`.
+pub(super) fn edits<'a>(archive: &State, live: &'a State) -> Vec<ArchiveEdit<'a>> {
     let by_identity: HashMap<_, _> = devices(archive).filter_map(|saved| Some((saved.identity()?, saved))).collect();
     let mut edits = Vec::new();
+    let mut kept = Vec::new();
     let mut replaced = HashSet::new();
-    let mut overruled_brokers = HashSet::new();
+    let mut outdated_brokers = HashSet::new();
     for device in devices(live) {
-        let namesake = archive.node(device.name());
-        let with_same_name = namesake.and_then(Device::of).filter(|saved| device.is_same_as(saved));
-        let saved = with_same_name.or_else(|| by_identity.get(&device.identity()?).copied());
-        let is_name_taken = namesake.is_some() && with_same_name.is_none();
-        let is_valid = saved.map_or_else(|| device.may_join(archive), |saved| device.replaces(&saved, saved_at));
-        if is_name_taken || !is_valid {
-            overruled_brokers.extend(device.meta(BROKER));
-            continue;
-        }
-        if let Some(saved) = saved {
-            replaced.insert(saved.name());
-            if with_same_name.is_none() {
-                edits.push(ArchiveEdit::RemoveNode(saved.name().to_owned()));
+        let with_same_name = archive.node(device.name()).and_then(Device::of).filter(|saved| device.is_same_as(saved));
+        match with_same_name.or_else(|| by_identity.get(&device.identity()?).copied()) {
+            Some(saved) if saved.is_worse_than(&device) && !has_seen_failure(live, archive, saved.name()) => {
+                outdated_brokers.extend(device.meta(BROKER));
             }
+            Some(saved) => {
+                if with_same_name.is_none() {
+                    edits.push(ArchiveEdit::RemoveNode(saved.name().to_owned()));
+                }
+                replaced.insert(saved.name());
+                kept.push(device);
+            }
+            None => kept.extend(device.may_join(archive).then_some(device)),
         }
-        edits.push(ArchiveEdit::KeepNode(device.entry, CHECK));
+    }
+    for device in kept {
+        if archive.node(device.name()).is_none_or(|namesake| replaced.contains(namesake.node.node.as_str())) {
+            edits.push(ArchiveEdit::KeepNode(device.entry, CHECK));
+        } else if device.meta(DEVICE) == Some(MQTT) {
+            // Its gateway finds it by its identifier.
+            let mut names = (2..=u32::MAX).map(|number| format!("{}-{number}", device.name()));
+            let free = names.find(|name| archive.node(name).is_none() && live.node(name).is_none());
+            edits.extend(free.map(|name| ArchiveEdit::CopyNode(device.entry, name)));
+        }
     }
     let unheard = devices(archive).filter(|saved| saved.check.status() == PASSING && !replaced.contains(saved.name()));
     edits.extend(unheard.map(|saved| ArchiveEdit::SetCheck(Box::new(saved.unknown_check()))));
-    edits.extend(locks(live, &overruled_brokers));
+    edits.extend(locks(archive, live, &outdated_brokers));
     edits
 }
 
@@ -56,13 +66,31 @@ fn devices(state: &State) -> impl Iterator<Item = Device<'_>> {
     state.nodes().filter_map(Device::of)
 }
 
-/// A gateway that loses its lock reconnects, and misses the last wills meanwhile. So it keeps the lock, unless the archive has
-/// overruled what it knows: then it must start over from the catalog.
-fn locks<'a>(live: &'a State, overruled_brokers: &HashSet<&str>) -> Vec<ArchiveEdit<'a>> {
-    let keys = live.kv_tree(LOCKS).1.into_iter();
-    keys.filter(|entry| !overruled_brokers.contains(&entry.key[LOCKS.len()..]))
-        .filter_map(|entry| Some(ArchiveEdit::KeepLock(entry, live.session(&entry.session)?)))
-        .collect()
+/// Whether the `live` history has the very failure that a device has in the `archive`. The live status is then the later one.
+fn has_seen_failure(live: &State, archive: &State, name: &str) -> bool {
+    let [Some(live), Some(saved)] = [live, archive].map(|state| state.history().record(Scope::Node, name)) else {
+        return false;
+    };
+    let failure = saved.open.iter().find(|entry| entry.check == CHECK);
+    failure.is_some_and(|failure| live.entries().any(|entry| entry.check == CHECK && entry.start == failure.start))
+}
+
+/// A gateway that loses its lock reconnects, and misses the last wills meanwhile. So it keeps the lock, unless the archive has a
+/// failure that it has missed: then it must start over from the catalog.
+fn locks<'a>(archive: &State, live: &'a State, outdated_brokers: &HashSet<&str>) -> Vec<ArchiveEdit<'a>> {
+    let mut edits = Vec::new();
+    for entry in live.kv_tree(LOCKS).1.into_iter().filter(|entry| !outdated_brokers.contains(&entry.key[LOCKS.len()..]))
+    {
+        let Some(session) = live.session(&entry.session) else { continue };
+        let (Some(saved), Some(holder)) = (archive.node(&session.node), live.node(&session.node)) else { continue };
+        if saved.node.id == holder.node.id {
+            // The gateway may have been down when the archive was saved, and a failed node cannot have a session.
+            let health = holder.checks.get(SERF_HEALTH).filter(|check| check.service_id().is_empty());
+            edits.extend(health.map(|check| ArchiveEdit::SetCheck(Box::new(check.to_stored_model()))));
+            edits.push(ArchiveEdit::KeepLock(entry, session));
+        }
+    }
+    edits
 }
 
 impl<'a> Device<'a> {
@@ -97,12 +125,8 @@ impl<'a> Device<'a> {
         self.meta(DEVICE) == Some(MQTT) || archive.kv(&format!("{KEYS}{}", self.name())).1.is_some()
     }
 
-    /// Whether this live device takes the place of its `saved` self.
-    fn replaces(&self, saved: &Device<'_>, saved_at: Option<u64>) -> bool {
-        let was = saved.check.status();
-        let mut changes = self.entry.transitions(CHECK).iter();
-        let has_recovered = saved_at.is_some_and(|at| changes.any(|it| it.from == was && it.unix_millis >= at));
-        Severity::parse(self.check.status()) >= Severity::parse(was) || has_recovered
+    fn is_worse_than(&self, other: &Device<'_>) -> bool {
+        Severity::parse(self.check.status()) > Severity::parse(other.check.status())
     }
 
     fn unknown_check(&self) -> HealthCheck {
@@ -115,7 +139,12 @@ impl<'a> Device<'a> {
 mod tests {
     use std::sync::Arc;
 
-    use agent_store::state::{Store, command::Command};
+    use agent_base::{clock::StoredTime, model::StoredEntry};
+    use agent_store::state::{
+        Store,
+        command::Command,
+        history::{FORMAT, HistoryChange, Update},
+    };
     use serde_json::json;
 
     use super::*;
@@ -138,9 +167,8 @@ mod tests {
         store
     }
 
-    /// The archive was saved between the first write and the second.
     fn restored(archive: &State, live: &State) -> State {
-        archive.clone().with_edits(edits(archive, Some(1500), live), 99_000).unwrap()
+        archive.clone().with_edits(edits(archive, live), 99_000).unwrap()
     }
 
     fn statuses(archive: &[[&str; 4]], live: &[[&str; 4]]) -> Vec<String> {
@@ -151,7 +179,7 @@ mod tests {
     #[test]
     fn a_device_keeps_its_node_and_its_check_with_their_indexes() {
         for kind in [UDP, MQTT] {
-            for [then, now] in [["passing", "critical"], ["critical", "passing"], ["critical", "critical"]] {
+            for [then, now] in [["passing", "critical"], ["passing", "passing"], ["critical", "critical"]] {
                 let writes = [["door", kind, "1", then], ["door", kind, "1", now]];
                 let live = catalog(&writes);
                 let state = restored(&catalog(&writes[..1]), &live);
@@ -172,22 +200,43 @@ mod tests {
 
     #[test]
     fn new_and_renamed_mqtt_devices_stay_but_replace_no_other_node() {
-        let archive = [["lamp", MQTT, "1", "passing"], ["nas", "storage", "2", "passing"]];
+        let archive =
+            [["lamp", MQTT, "1", "passing"], ["nas", "storage", "2", "passing"], ["plug", MQTT, "3", "passing"]];
         let live = [
-            ["bulb", MQTT, "1", "critical"],
-            ["nas", MQTT, "3", "critical"],
-            ["plug", MQTT, "4", "critical"],
-            ["unrecorded", UDP, "5", "passing"],
+            ["bulb", MQTT, "1", "passing"],
+            ["lamp", MQTT, "4", "critical"],
+            ["nas", MQTT, "5", "critical"],
+            ["plug", MQTT, "6", "critical"],
+            ["unrecorded", UDP, "7", "passing"],
         ];
-        assert_eq!(statuses(&archive, &live), ["bulb critical", "nas passing", "plug critical"]);
+        let all = ["bulb passing", "lamp critical", "nas passing", "nas-2 critical", "plug warning", "plug-2 critical"];
+        assert_eq!(statuses(&archive, &live), all);
     }
 
     #[test]
-    fn a_recovery_from_before_the_archive_does_not_count() {
-        let archive = catalog(&[["door", UDP, "1", "critical"]]);
-        let old_image = catalog(&[["door", UDP, "1", "critical"], ["door", UDP, "1", "passing"]]);
-        for saved_at in [Some(2001), None] {
-            assert!(edits(&archive, saved_at, &old_image).is_empty());
+    fn the_archive_s_failure_only_ends_if_the_live_history_has_it() {
+        let with_failure = |status, list: &str, start| {
+            let store = store(&[["door", UDP, "1", status]]);
+            let entry = StoredEntry { check: CHECK.to_owned(), start: StoredTime(start), ..StoredEntry::default() };
+            let mut update = Update { scope: Scope::Node, name: "door".to_owned(), ..Update::default() };
+            match list {
+                "open" => update.open.push(entry),
+                _ => update.ended.push(StoredEntry { end: StoredTime(start + 500), ..entry }),
+            }
+            let change = HistoryChange {
+                format: FORMAT,
+                gap_since: Some(StoredTime::ZERO),
+                updates: vec![update],
+                ..<_>::default()
+            };
+            store.apply(9, 9000, &Command::History(Box::new(change)).encode().unwrap());
+            store.state()
+        };
+        let archive = with_failure("critical", "open", 3000);
+        // An old disk image has an earlier failure.
+        for (start, status) in [(3000, "passing"), (2000, "critical")] {
+            let state = restored(&archive, &with_failure("passing", "ended", start));
+            assert_eq!(state.node("door").unwrap().checks.get(CHECK).unwrap().status(), status);
         }
     }
 
@@ -211,22 +260,34 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_keeps_its_lock_unless_the_archive_overrules_it_or_lacks_its_node() {
-        let gateway = ["gw", "machine", "", "passing"];
-        let live = store(&[gateway, ["lamp", MQTT, "1", "passing"]]);
+    fn a_gateway_keeps_its_lock_unless_it_has_missed_a_failure_or_the_archive_lacks_it() {
+        let with_health = |writes: &[[&str; 4]], status: &str| {
+            let store = store(writes);
+            let request =
+                json!({"Node": "gw", "SkipNodeUpdate": true, "Check": {"CheckID": SERF_HEALTH, "Status": status}});
+            store.apply(
+                7,
+                7000,
+                &Command::Register(Box::new(serde_json::from_value(request).unwrap())).encode().unwrap(),
+            );
+            store
+        };
+        let lamp = ["lamp", MQTT, "1", "passing"];
+        let live = with_health(&[lamp], "passing");
         let key = format!("{LOCKS}hub:1883");
-        let session = json!({"Op": "create", "Session": {"ID": SESSION, "Node": "gw"}});
+        let session = json!({"Op": "create", "Session": {"ID": SESSION, "Node": "gw", "NodeChecks": [SERF_HEALTH]}});
         let lock = json!({"Op": "lock", "DirEnt": {"Key": key, "Session": SESSION}});
         live.apply(8, 8000, &Command::Session(serde_json::from_value(session).unwrap()).encode().unwrap());
         live.apply(9, 9000, &Command::Kvs(serde_json::from_value(lock).unwrap()).encode().unwrap());
-        let keeps = |archive: &[[&str; 4]]| {
-            let state = restored(&catalog(archive), &live.state());
+        let keeps = |archive: Store| {
+            let state = restored(&archive.state(), &live.state());
             let is_held = state.kv(&key).1.is_some_and(|entry| entry.session == SESSION);
             assert_eq!(state.session(SESSION).is_some(), is_held);
             is_held
         };
-        assert!(keeps(&[gateway, ["lamp", MQTT, "1", "passing"]]));
-        assert!(!keeps(&[gateway, ["lamp", MQTT, "1", "critical"]]));
-        assert!(!keeps(&[["lamp", MQTT, "1", "passing"]]));
+        assert!(keeps(with_health(&[lamp], "passing")));
+        assert!(keeps(with_health(&[lamp], "critical")));
+        assert!(!keeps(with_health(&[["lamp", MQTT, "1", "critical"]], "passing")));
+        assert!(!keeps(store(&[lamp])));
     }
 }

@@ -10,7 +10,7 @@ use std::{io::Read, sync::Arc};
 
 use agent_base::{
     clock::UnixTime,
-    model::{DirEntry, HealthCheck, Session},
+    model::{DirEntry, HealthCheck, Node, Session},
 };
 use bytes::Bytes;
 use flate2::read::GzDecoder;
@@ -51,6 +51,8 @@ impl RestorePiece {
 pub enum ArchiveEdit<'a> {
     /// Takes a live node, and its check with this ID. Its services and other checks are only taken if the archive lacks the node.
     KeepNode(&'a NodeEntry, &'a str),
+    /// Adds a live node with its services and checks under this other name.
+    CopyNode(&'a NodeEntry, String),
     /// Takes a live key with the session that holds it, unless the archive lacks what that session depends on.
     KeepLock(&'a DirEntry, &'a Session),
     /// Replaces a check.
@@ -60,13 +62,19 @@ pub enum ArchiveEdit<'a> {
 }
 
 impl Change {
+    fn copy_node(&mut self, live: &NodeEntry, name: &str) -> Result<(), Refusal> {
+        let key = fold(name);
+        self.put_node(Node { node: name.to_owned(), ..(*live.node).clone() })?;
+        live.services.iter().try_for_each(|service| self.put_service(&key, service.to_model()))?;
+        live.checks.iter().try_for_each(|check| self.put_check(&key, check.to_stored_model()))
+    }
+
     fn keep_node(&mut self, live: &NodeEntry, check_id: &str) -> Result<(), Refusal> {
         let key = fold(&live.node.node);
-        let is_new = !self.state.nodes.contains_key(&key);
-        self.put_node((*live.node).clone())?;
-        if is_new {
-            live.services.iter().try_for_each(|service| self.put_service(&key, service.to_model()))?;
-            live.checks.iter().try_for_each(|check| self.put_check(&key, check.to_stored_model()))?;
+        if self.state.nodes.contains_key(&key) {
+            self.put_node((*live.node).clone())?;
+        } else {
+            self.copy_node(live, &live.node.node)?;
         }
         // With the same indexes and times, whoever writes this node sees no change.
         self.with_node(&key, |entry| {
@@ -170,6 +178,7 @@ impl State {
         for edit in edits {
             match edit {
                 ArchiveEdit::KeepNode(live, check_id) => change.keep_node(live, check_id)?,
+                ArchiveEdit::CopyNode(live, name) => change.copy_node(live, &name)?,
                 ArchiveEdit::KeepLock(live, session) => change.keep_lock(live, session),
                 ArchiveEdit::SetCheck(check) => change.put_check(&fold(&check.node), *check)?,
                 ArchiveEdit::RemoveNode(name) => _ = change.remove_node(&fold(&name)),
