@@ -371,6 +371,8 @@ impl Device {
         let has_other_index = index(&found) != index(&self.node);
         if !own.reads_broker {
             self.weigh_report(found.as_ref(), own, now, date);
+        } else if found.as_ref().is_some_and(|found| self.has_lost_name_to(found)) {
+            (self.said, self.is_unwritten) = (None, false);
         } else if has_other_index {
             self.weigh_brokers_report(found.as_ref(), own, now);
         }
@@ -384,6 +386,13 @@ impl Device {
         self.is_refused &= self.has_news(own);
         self.is_pending &= is_leaving || self.has_news(own) || self.unclear.is_some();
         self.end_leave();
+    }
+
+    /// Whether the node belongs to another device than before, as after a restore. The report must not overwrite that one's state.
+    fn has_lost_name_to(&self, found: &Entry) -> bool {
+        let is_other = |id: &str| !id.is_empty() && !found.id.is_empty() && *id != *found.id;
+        self.node.as_ref().is_some_and(|node| is_other(&node.id))
+            && self.said.as_ref().is_some_and(|said| is_other(&said.id))
     }
 
     /// Drops the report of a device behind a broker if somebody else has written the node, unless it has news that can be written.

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::{LAMP, bench::Bench, entity};
+use crate::catalog::Entry;
 
 fn names(bench: &Bench) -> Vec<&str> {
     bench.catalog.keys().map(String::as_str).collect()
@@ -192,5 +193,24 @@ fn new_hardware_gets_the_name_of_the_device_that_it_replaces() {
         bench.pass(3);
         assert_eq!(names(&bench), ["lamp"]);
         assert_eq!((&*bench.catalog["lamp"].id, bench.status("lamp")), (new, Some(Passing)));
+    }
+}
+
+#[test]
+fn a_device_does_not_overwrite_a_dead_one_to_which_a_restore_has_given_its_name() {
+    for (said, status) in [("online", Passing), ("offline", Critical)] {
+        for is_same_index in [true, false] {
+            let mut bench = Bench::new();
+            bench.write(LAMP, entity("Lamp", "b"));
+            bench.write("b/status", said);
+            bench.pass(20);
+            let live = bench.catalog["lamp"].clone();
+            let index = if is_same_index { live.index } else { 500 };
+            bench.catalog.insert("lamp".to_owned(), Entry { id: "a".into(), status: Critical, index, ..live.clone() });
+            bench.catalog.insert("lamp-2".to_owned(), Entry { index: 501, ..live });
+            bench.pass(200);
+            let nodes: Vec<_> = bench.catalog.iter().map(|(name, it)| (name.as_str(), &*it.id, it.status)).collect();
+            assert_eq!(nodes, [("lamp", "a", Critical), ("lamp-2", "b", status)], "{is_same_index}");
+        }
     }
 }
