@@ -87,7 +87,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let folder = directory(context, matches, given("dir").unwrap_or(folder::DEFAULT))?;
     let configs = folder::configs(&folder)?;
     let machines = machines(&flags::values(matches, "server"), &flags::values(matches, "client"), &configs)?;
-    let gateways = gateways(&flags::values(matches, "gateway"), &machines)?;
+    let gateways = gateways(&flags::values(matches, "gateway"), &machines)
+        .map_err(|why| format!("{why}. The cluster directory is {}", folder.display()))?;
     if machines.iter().filter(|machine| machine.is_server).count() == 2 {
         context.complain(
             "Warning: two servers are worse than one, because the cluster stops when either of them fails. Use one, \
@@ -144,6 +145,16 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             return Ok(());
         }
         let command = server.command(context);
+        if machines.len() == 1 && configs.len() == 1 {
+            // In the other order, a new gateway would be refused until its next sync, which is long enough for an alert.
+            context.say(&format!(
+                "\nNext:\n\n\
+                 1. Run `{} acl enable`, which gives the server's token its permissions.\n\
+                 2. Run `{command} setup`, which installs the files, and restarts the server.",
+                context.product.command()
+            ));
+            return Ok(());
+        }
         context.say(&format!("\nOn this machine, `{command} setup` copies the files, and restarts the server."));
     }
     explain_changes(context, &cluster, &updated);

@@ -206,9 +206,11 @@ pub const PARTS: &[Part] = &[
         steps: &[
             ("", SetUp),
             ("lictor cluster create", Runs(ONE)),
+            ("lictor acl enable", Runs(ONE)),
             ("sudo lictor setup", Runs(ONE)),
             ("lictor device add", Runs(ONE)),
             ("lictor device report", Shows("server-1", "Reported device: kitchen")),
+            ("", Instead(ONE, "! grep 'blocked by ACLs' /var/log/lictor.log")),
             ("dig", Shows("server-1", "10.0.0.1")),
             ("dig", Shows("server-1", "80 kitchen.node.dc1.consul.")),
             ("", Instead(ONE, "cp -p kitchen.key old.key")),
@@ -253,6 +255,7 @@ pub const PARTS: &[Part] = &[
         steps: &[
             ("", SetUp),
             ("lictor cluster create", Runs(ONE)),
+            ("lictor acl enable", Runs(ONE)),
             ("", StartsInstead(ONE, "mosquitto")),
             ("lictor {", Saves("gateway.hcl")),
             ("sudo lictor setup", Runs(ONE)),
