@@ -372,7 +372,8 @@ impl Device {
         if !own.reads_broker {
             self.weigh_report(found.as_ref(), own, now, date);
         } else if found.as_ref().is_some_and(|found| self.has_lost_name_to(found)) {
-            (self.said, self.is_unwritten) = (None, false);
+            // The device is evaluated again, because the node may only have another of its identifiers.
+            (self.said, self.is_unwritten, self.is_unheard) = (None, false, true);
         } else if has_other_index {
             self.weigh_brokers_report(found.as_ref(), own, now);
         }

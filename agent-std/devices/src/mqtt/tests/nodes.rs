@@ -214,3 +214,16 @@ fn a_device_does_not_overwrite_a_dead_one_to_which_a_restore_has_given_its_name(
         }
     }
 }
+
+#[test]
+fn a_failure_is_written_again_if_a_restored_node_has_another_identifier_of_the_device() {
+    let mut bench = Bench::new();
+    bench.write(LAMP, json!({"avty_t": "lamp", "dev": {"ids": ["a", "m"], "name": "Lamp"}}));
+    bench.write("lamp", "offline");
+    bench.pass(20);
+    let live = bench.catalog["lamp"].clone();
+    assert_eq!((&*live.id, live.status), ("a", Critical));
+    bench.catalog.insert("lamp".to_owned(), Entry { id: "m".into(), status: Passing, index: 500, ..live });
+    bench.pass(70);
+    assert_eq!((names(&bench), bench.status("lamp")), (vec!["lamp"], Some(Critical)));
+}
