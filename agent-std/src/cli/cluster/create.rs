@@ -145,7 +145,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             return Ok(());
         }
         let command = server.command(context);
-        if machines.len() == 1 && configs.len() == 1 {
+        let is_alone = machines.len() == 1 && configs.len() == 1 && cluster.rivals.is_empty();
+        if is_alone && updated.is_empty() && !extended.is_empty() && server.answers() {
             // In the other order, a new gateway would be refused until its next sync, which is long enough for an alert.
             context.say(&format!(
                 "\nNext:\n\n\

@@ -205,7 +205,7 @@ pub const PARTS: &[Part] = &[
         machines: ONE,
         steps: &[
             ("", SetUp),
-            ("lictor cluster create", Runs(ONE)),
+            ("lictor cluster create", Shows("server-1", "1. Run `lictor acl enable`")),
             ("lictor acl enable", Runs(ONE)),
             ("sudo lictor setup", Runs(ONE)),
             ("lictor device add", Runs(ONE)),
