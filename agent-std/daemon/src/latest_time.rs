@@ -20,17 +20,15 @@ use crate::announcer::Announcer;
 const FILE: &str = "latest-time";
 /// The file and the clock may differ by this much. `fake-hwclock` also saves the time only once an hour.
 const TOLERANCE: Duration = Duration::from_secs(3600);
-/// Time between two readings of the clock.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two readings of the clock. Each one wakes an idle agent, but the file misses a correction until the next.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Keeps the file, [`clock::behind`] and the tag of `announcer` up to date. It never ends by itself.
 pub(super) async fn follow(data_dir: PathBuf, security: Security, announcer: Option<Announcer>) {
     let mut file = TimeFile::open(data_dir.join(FILE));
     loop {
         let certified = security.current().certificate_start().unwrap_or_default();
-        let checked = spawn_blocking(move || (file.check(UnixTime::now(), certified.max(UnixTime::EARLIEST)), file));
-        let Ok((behind, returned)) = checked.await else { return };
-        file = returned;
+        let behind = file.check(UnixTime::now(), certified.max(UnixTime::EARLIEST)).await;
         if let (None, Some(time)) = (clock::behind(), behind) {
             let time = GoTime::from_unix(time.since(UnixTime::ZERO));
             log::warn!("this machine's clock is behind: it is at least {time}. Set it, for example with NTP");
@@ -63,16 +61,16 @@ impl TimeFile {
     }
 
     /// If the clock is behind, returns the latest time that is known to have passed. `earliest` is another such time.
-    fn check(&mut self, now: UnixTime, earliest: UnixTime) -> Option<UnixTime> {
+    async fn check(&mut self, now: UnixTime, earliest: UnixTime) -> Option<UnixTime> {
         // Deleting the file says that its time was the wrong one.
         self.has_caught_up = self.has_caught_up || now + TOLERANCE >= self.stored || !self.path.exists();
         if !self.has_caught_up || now + TOLERANCE < earliest {
             return Some(self.stored.max(earliest));
         }
         if now.distance(self.stored) >= TOLERANCE {
-            let text = format!("{}\n", now.since(UnixTime::ZERO).as_secs());
+            let (path, text) = (self.path.clone(), format!("{}\n", now.since(UnixTime::ZERO).as_secs()));
             // A full disk is reported elsewhere, and the next check tries again.
-            if whole_file::write(&self.path, text.as_bytes()).is_ok() {
+            if let Ok(Ok(())) = spawn_blocking(move || whole_file::write(&path, text.as_bytes())).await {
                 self.stored = now;
             }
         }
@@ -89,32 +87,35 @@ mod tests {
     const TODAY: UnixTime = UnixTime(1_800_000_000_000);
     const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
-    #[test]
-    fn a_start_in_the_past_is_noticed_until_the_clock_is_set() {
+    #[tokio::test]
+    async fn a_start_in_the_past_is_noticed_until_the_clock_is_set() {
         let folder = tempfile::tempdir().unwrap();
         let start = || TimeFile::open(folder.path().join(FILE));
-        assert_eq!(start().check(UnixTime::ZERO, UnixTime::EARLIEST), Some(UnixTime::EARLIEST));
+        assert_eq!(start().check(UnixTime::ZERO, UnixTime::EARLIEST).await, Some(UnixTime::EARLIEST));
         fs::write(folder.path().join(FILE), FIXTURE).unwrap();
         for wrong in [TODAY - WEEK, UnixTime::ZERO, TODAY - WEEK] {
-            assert_eq!(start().check(wrong, UnixTime::EARLIEST), Some(TODAY));
+            assert_eq!(start().check(wrong, UnixTime::EARLIEST).await, Some(TODAY));
         }
         let mut file = start();
-        assert_eq!([TODAY - WEEK, TODAY].map(|now| file.check(now, UnixTime::EARLIEST)), [Some(TODAY), None]);
+        assert_eq!(file.check(TODAY - WEEK, UnixTime::EARLIEST).await, Some(TODAY));
+        assert_eq!(file.check(TODAY, UnixTime::EARLIEST).await, None);
     }
 
-    #[test]
-    fn a_time_from_a_clock_that_was_ahead_is_replaced() {
+    #[tokio::test]
+    async fn a_time_from_a_clock_that_was_ahead_is_replaced() {
         let folder = tempfile::tempdir().unwrap();
         let start = || TimeFile::open(folder.path().join(FILE));
         let mut file = start();
-        assert_eq!([TODAY + WEEK, TODAY].map(|now| file.check(now, UnixTime::EARLIEST)), [None, None]);
+        for now in [TODAY + WEEK, TODAY] {
+            assert_eq!(file.check(now, UnixTime::EARLIEST).await, None);
+        }
         assert_eq!(fs::read_to_string(&file.path).unwrap(), FIXTURE);
 
         // The clock is corrected while the agent is stopped.
-        file.check(TODAY + WEEK, UnixTime::EARLIEST);
+        file.check(TODAY + WEEK, UnixTime::EARLIEST).await;
         let mut file = start();
-        assert_eq!(file.check(TODAY, UnixTime::EARLIEST), Some(TODAY + WEEK));
+        assert_eq!(file.check(TODAY, UnixTime::EARLIEST).await, Some(TODAY + WEEK));
         fs::remove_file(&file.path).unwrap();
-        assert_eq!(file.check(TODAY, UnixTime::EARLIEST), None);
+        assert_eq!(file.check(TODAY, UnixTime::EARLIEST).await, None);
     }
 }
