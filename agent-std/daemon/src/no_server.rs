@@ -64,6 +64,10 @@ impl Running {
         match *self {}
     }
 
+    pub fn begin_leave(&self) {
+        match *self {}
+    }
+
     pub fn stats(&self, _: &Settings, _: &mut BTreeMap<String, BTreeMap<String, String>>) {
         match *self {}
     }

@@ -68,12 +68,14 @@ fn run_on_host(is_whole_run: bool) -> Result<()> {
 pub fn run_all() -> Result<()> {
     let mut docs = build::workspace(&["doc", "--no-deps"], false);
     let log_reader = ["clippy", "--locked", "--package", "agent-log", "--", "-D", "warnings"];
+    let client = ["clippy", "--locked", "--package", "agent-std", "--no-default-features", "--", "-D", "warnings"];
     let quiet_library = "lints of the library for C without log lines";
     shell::all_of(vec![
         format(),
         run_on_host(false),
         quietly("docs", docs.env("RUSTDOCFLAGS", "-D warnings")),
         quietly("lints of the reader of boards' logs", &mut cargo(&log_reader)),
+        quietly("lints of the client for small machines", &mut cargo(&client)),
         c_library::lints(false).and_then(|mut clippy| quietly(quiet_library, &mut clippy)),
         firmware::check_untested(true),
     ])
