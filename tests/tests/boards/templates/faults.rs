@@ -289,6 +289,8 @@ fn a_hung_network_chip_recovers_and_slow_crashes_are_a_problem() -> Result<()> {
     board.tell("hang")?;
     site.has_failed()?;
     board.tell("skip 610")?;
+    // On a busy machine, the emulator needs minutes for that time.
+    wait::until("the board to return", TIMEOUT, || site.cluster.sees(BOARD, Status::Alive))?;
     site.is_healthy()?;
     // Only the chip has started again.
     site.says("reset", "power-on")?;
