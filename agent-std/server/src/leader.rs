@@ -102,6 +102,7 @@ pub async fn run(
     let mut seen = ConsensusView::default();
     let (mut leads, mut reconcile_at, mut coordinates_at) = (false, Instant::now(), Instant::now());
     let (mut health_at, mut restored) = (Instant::now(), leader.server.store().state().restored_index());
+    let mut handled_waits = 0;
     // Check the leadership without waiting for an event, because this server may lead already.
     let (mut news_is_open, mut next) = (true, Some(Instant::now()));
     loop {
@@ -177,9 +178,10 @@ pub async fn run(
             health_at = now + HEALTH_INTERVAL;
             leader.look_after_servers().await;
             leader.reconcile_waiting().await;
-            // Later, the full passes do this. After an error, the next call tries again.
-            if leader.gossiping_for() < 2 * RECONCILE_INTERVAL {
-                let _ = leader.reconcile_forgotten(&(leader.members)()).await;
+            // When a wait ends, the next full pass may be a minute away. After an error, the next call tries again.
+            let waits = leader.ended_waits();
+            if waits != handled_waits && leader.reconcile_forgotten(&(leader.members)()).await.is_ok() {
+                handled_waits = waits;
             }
         }
         // If a session begins after this, we notice it at the next health check, long before the session expires.

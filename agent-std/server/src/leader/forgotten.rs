@@ -38,6 +38,11 @@ impl Leader {
         self.register_refused_member(member).await
     }
 
+    /// Counts the waits of [`Leader::reconcile_forgotten`] that are over. They begin again if gossip is cut off.
+    pub(super) fn ended_waits(&self) -> u8 {
+        u8::from(self.gossiping_for() >= REJOIN_TIME) + u8::from(self.is_settled())
+    }
+
     /// Marks the nodes that gossip does not know as failed, and removes those whose time is over.
     pub(super) async fn reconcile_forgotten(&self, members: &[MemberInfo]) -> Result<(), RpcError> {
         if self.gossiping_for() < REJOIN_TIME {

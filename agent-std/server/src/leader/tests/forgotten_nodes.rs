@@ -60,6 +60,25 @@ async fn a_node_that_is_off_during_a_restart_is_critical_until_it_returns() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_with_a_session_fails_as_soon_as_gossip_has_settled() {
+    let (server, _) = server(false);
+    was_alive(&server, "holder", &["consul-network-segment"]).await;
+    let (task, tell) = lead(&server, &Arc::default());
+    let session = Session { node: "holder".into(), ..Session::default() };
+    let request = SessionRequest { op: "create".into(), session, ..SessionRequest::default() };
+    let _: String = Rpc::new(server.clone()).call("Session.Apply", &request).await.unwrap();
+
+    sleep(RECONCILE_INTERVAL / 2).await;
+    // After this full pass, the next one is too late.
+    tell.send(MemberNews::Lagged).await.unwrap();
+    sleep(RECONCILE_INTERVAL / 2 - HEALTH_INTERVAL).await;
+    assert_eq!(health(&server, "holder").0, PASSING);
+    sleep(3 * HEALTH_INTERVAL).await;
+    assert_eq!(health(&server, "holder").0, CRITICAL);
+    task.abort();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restore_on_new_servers_does_not_show_absent_boards_as_passing() {
     let ((server, _), began) = (server(true), Instant::now());
     let (task, _tell) = lead(&server, &Arc::default());
