@@ -154,9 +154,9 @@ pub fn ensure(packages: &[Package]) -> Result<()> {
     // `apt-get update` fails if another one is running, and a build of firmware may need packages at the same time.
     let _locked = lock_file(&root().join("target/packages.lock"))?;
     eprintln!("\nPackages are installed. While another program does so too, this waits for it, for up to 15 minutes.");
-    step("package lists", Command::new("apt-get").args(PATIENT).args(["update", "-qq"]))?;
-    let mut install = Command::new("apt-get");
-    install.args(PATIENT).args(["install", "-y", "-qq", "--no-install-recommends"]).args(&missing);
+    step("package lists", apt_get().args(["update", "-qq"]))?;
+    let mut install = apt_get();
+    install.args(["install", "-y", "-qq", "--no-install-recommends"]).args(&missing);
     step("packages", install.env("DEBIAN_FRONTEND", "noninteractive"))?;
     match packages.iter().find(|package| !package.is_there()) {
         None => Ok(()),
@@ -164,6 +164,13 @@ pub fn ensure(packages: &[Package]) -> Result<()> {
             Err(format!("package {} is installed but {} is not there", package.name, package.provides).into())
         }
     }
+}
+
+/// An `apt-get` command that reports on standard error, because scripts read a task's standard output as a path.
+fn apt_get() -> Command {
+    let mut command = Command::new("apt-get");
+    command.args(PATIENT).stdout(std::io::stderr());
+    command
 }
 
 /// True when we may install packages.
