@@ -181,12 +181,29 @@ impl Verdict<'_> {
                 return None;
             }
         }
+        let mut recent = spans.iter().filter(|span| self.is_recent(span, alert.open.start));
+        if recent.any(|span| self.fits_failure_during_full_disks(duration, subject, span)) {
+            return None;
+        }
         let mut recorded = recorded_durations(entries, alert, subject);
         recorded.extend(spans.iter().filter_map(|span| self.duration_with_covered_start(subject, span)));
         if recorded.iter().any(|recorded| recorded.abs_diff(duration) <= RESOLUTION) {
             return None;
         }
         Some(format!("wrong duration: {subject} at {time:.1?} says {duration:?}, and the history {recorded:.1?}"))
+    }
+
+    /// Whether `duration` fits a failure during full disks, with so little working leadership that the history may have no entry for it.
+    /// The catalog shows it until its recovery can be written. The probes may miss its start or all of it, so they only give a lower limit.
+    fn fits_failure_during_full_disks(&self, duration: Duration, subject: &Subject, span: &Span) -> bool {
+        let may_be_unrecorded = span.end <= self.truth.after_working(span.start, GAP + RESOLUTION);
+        if !may_be_unrecorded || !self.truth.has_fault(&Fault::DISKS, span.clone()) {
+            return false;
+        }
+        let first = self.truth.probes_in(span.clone()).find(|probe| probe.shows_down(subject));
+        let shortest = first.map_or(Duration::ZERO, |probe| span.end - probe.time).max(AFTER);
+        let longest = span.end - span.start;
+        shortest <= duration + RESOLUTION && duration <= longest + RESOLUTION
     }
 
     /// Returns for how long the probes have seen a check fail, if that began while its node counted as failed. The history only has
