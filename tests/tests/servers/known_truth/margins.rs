@@ -27,6 +27,8 @@ pub const BATCH: Duration = AFTER.saturating_mul(4);
 pub const FLAPPING: Duration = AFTER.saturating_mul(20);
 /// A gap in the history "begins up to 3 s before a leader fails" (history.md).
 pub const GAP: Duration = Duration::from_secs(3);
+/// A probe gets its time up to this long after it has read the catalog.
+pub const PROBE_DELAY: Duration = Duration::from_millis(500);
 /// "Gossip needs another 5–30 s to detect a failed node" (alerts.md).
 const GOSSIP: Duration = Duration::from_secs(30);
 /// "A node that has not rejoined 10 s after the leader's start is marked critical" (servers.md).

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     ops::Range,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use agent_tests::http::{list, text};
@@ -141,6 +141,12 @@ impl Truth {
 
     pub fn time_of(&self, instant: Instant) -> Time {
         instant.saturating_duration_since(self.start)
+    }
+
+    /// Converts a time of the history, in Unix milliseconds. One before the run becomes its start.
+    pub fn time_of_unix(&self, millis: u64) -> Time {
+        let start = SystemTime::now() - self.now();
+        (UNIX_EPOCH + Duration::from_millis(millis)).duration_since(start).unwrap_or_default()
     }
 
     /// Returns each subject that has been down or in doubt.

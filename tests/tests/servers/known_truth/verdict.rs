@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{
     faults::Fault,
     inbox::{Alert, Inbox},
-    margins::{self, AFTER, BATCH, GAP, NOTICE, RESOLUTION},
+    margins::{self, AFTER, BATCH, GAP, NOTICE, PROBE_DELAY, RESOLUTION},
     subject::{Source, Subject},
     truth::{NEVER, Outage, Span, Time, Truth},
 };
@@ -182,7 +182,8 @@ impl Verdict<'_> {
             }
         }
         let mut recent = spans.iter().filter(|span| self.is_recent(span, alert.open.start));
-        if recent.any(|span| self.fits_failure_during_full_disks(duration, subject, span)) {
+        let is_unrecorded = |span: &Span| self.is_unrecorded(entries, subject, span, duration);
+        if recent.any(|span| self.fits_failure_during_full_disks(duration, subject, span) && is_unrecorded(span)) {
             return None;
         }
         let mut recorded = recorded_durations(entries, alert, subject);
@@ -193,17 +194,41 @@ impl Verdict<'_> {
         Some(format!("wrong duration: {subject} at {time:.1?} says {duration:?}, and the history {recorded:.1?}"))
     }
 
-    /// Whether `duration` fits a failure during full disks, with so little working leadership that the history may have no entry for it.
-    /// The catalog shows it until its recovery can be written. The probes may miss its start or all of it, so they only give a lower limit.
+    /// Whether `duration` fits a failure during full disks. The catalog shows it until its recovery can be written.
     fn fits_failure_during_full_disks(&self, duration: Duration, subject: &Subject, span: &Span) -> bool {
+        // With more working leadership than a gap can have at its ends, the history must have an entry.
         let may_be_unrecorded = span.end <= self.truth.after_working(span.start, GAP + RESOLUTION);
         if !may_be_unrecorded || !self.truth.has_fault(&Fault::DISKS, span.clone()) {
             return false;
         }
+        // The probes may miss the failure's start or all of it, but only a failure that outlasts `after` has an alert.
         let first = self.truth.probes_in(span.clone()).find(|probe| probe.shows_down(subject));
         let shortest = first.map_or(Duration::ZERO, |probe| span.end - probe.time).max(AFTER);
         let longest = span.end - span.start;
         shortest <= duration + RESOLUTION && duration <= longest + RESOLUTION
+    }
+
+    /// Whether the history has no entry for the failure in `span`, and has gaps that account for its `duration` and for each probe
+    /// that shows it.
+    fn is_unrecorded(&self, entries: &[Value], subject: &Subject, span: &Span, duration: Duration) -> bool {
+        let is_own = |entry: &&Value| subject.matches(text(entry, "Kind"), text(entry, "Node"), text(entry, "Check"));
+        let mut own = entries.iter().filter(is_own).map(|entry| self.span_of(entry));
+        if own.any(|entry| entry.start < span.end + RESOLUTION && span.start < entry.end) {
+            return false;
+        }
+        let gaps = entries.iter().filter(|entry| entry["Type"] == "unknown").map(|entry| self.span_of(entry));
+        let gaps: Vec<Span> = gaps.filter(|gap| gap.end != NEVER).collect();
+        let unknown: Duration =
+            gaps.iter().map(|gap| gap.end.min(span.end).saturating_sub(gap.start.max(span.start))).sum();
+        let is_in_gap = |time: Time| gaps.iter().any(|gap| gap.start <= time && time <= gap.end + PROBE_DELAY);
+        let mut sightings = self.truth.probes_in(span.clone()).filter(|probe| probe.shows_down(subject));
+        duration <= unknown + RESOLUTION && sightings.all(|probe| is_in_gap(probe.time))
+    }
+
+    /// Returns the time of an entry of the history.
+    fn span_of(&self, entry: &Value) -> Span {
+        let time = |field: &str| entry[field].as_u64().filter(|at| *at > 0).map(|at| self.truth.time_of_unix(at));
+        time("Start").unwrap_or_default()..time("End").unwrap_or(NEVER)
     }
 
     /// Returns for how long the probes have seen a check fail, if that began while its node counted as failed. The history only has
