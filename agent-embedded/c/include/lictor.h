@@ -14,7 +14,7 @@
 extern "C" {
 #endif
 
-#define LICTOR_VERSION "0.4.0" /* of this library; since 0.2 */
+#define LICTOR_VERSION "0.5.0" /* of this library; since 0.2 */
 
 enum { /* Results. The log has the reasons. */
     LICTOR_STALE = 1,    /* lictor_find: no answer in time (1.8 s for a known service): the last known instance, or our own */

@@ -7,7 +7,7 @@ use super::{
 use crate::shell::{Result, cargo};
 
 /// The tag or commit of the last release.
-const RELEASE: &str = "a7edcdd1";
+const RELEASE: &str = "9bd9f86d";
 
 /// Compares `agent-core` and `agent-embedded` with the last release. Anything may be added.
 ///
