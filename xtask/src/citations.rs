@@ -1,4 +1,5 @@
 //! Comments cite the protocol notes as `gossip.md §7.3`: each cited section must exist in `docs/protocol/`.
+//! The links and tables of all pages are checked here too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -226,4 +227,23 @@ fn every_link_leads_to_a_heading() {
     let broken =
         broken_links("docs/a.md", "[a](../README.md#no) [b](#x)\n```\n[c](d)\n```\n[e](https://x#y)", &anchors);
     assert_eq!(broken, ["docs/a.md:1: ../README.md#no", "docs/a.md:1: #x"]);
+}
+
+/// The numbers of the lines at which rows begin that do not render as a table, because they have no header.
+fn stray_rows(text: &str) -> Vec<usize> {
+    let lines: Vec<(usize, &str)> = text_lines(text).collect();
+    let is_row = |line: &str| line.starts_with('|');
+    let is_rule = |line: &str| line.chars().all(|sign| "|-: ".contains(sign));
+    let blocks = lines.chunk_by(|(_, line), (_, next)| is_row(line) == is_row(next));
+    let tables = blocks.filter(|block| is_row(block[0].1));
+    let stray = tables.filter(|table| !table.get(1).is_some_and(|(_, line)| is_rule(line)));
+    stray.map(|table| table[0].0 + 1).collect()
+}
+
+#[test]
+fn every_table_has_a_header() {
+    for (name, text) in files(&["*.md"]) {
+        assert_eq!(stray_rows(&text), [0; 0], "{name} has rows without a header at these lines");
+    }
+    assert_eq!(stray_rows("| a |\n| --- |\n| b |\n\n| c |\n| d |\n```\n| e\n```\n"), [5]);
 }
