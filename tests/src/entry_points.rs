@@ -128,10 +128,10 @@ mod tests {
 
     #[test]
     fn operations_in_any_order_do_no_harm() {
-        for seed in 0..200u32 {
+        agent_seeds::each(0..200u32, |seed| {
             let data: Vec<u8> =
                 (0..60u32).map(|n| (seed.wrapping_add(n).wrapping_mul(2_654_435_761) >> 13) as u8).collect();
             operations(&data);
-        }
+        });
     }
 }

@@ -65,6 +65,7 @@ pub mod upgrade;
 
 use std::time::Duration;
 
+pub use agent_seeds as seeds;
 pub use agent_testbed::*;
 
 /// Stores what a test has measured, because the output of a passing test is not shown. `cargo xtask test` writes all

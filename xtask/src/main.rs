@@ -59,6 +59,7 @@ Usage: cargo xtask <task>
   sim --raft [--seeds N] [--seed SEED]
                    simulate servers: raft, log, store and clients, with faults of disks, networks and clocks; N seeds
                    (default 1000) from SEED (default 1); --seed alone replays one
+                   instead of flags, each sim takes its seeds from LICTOR_SEEDS: 7, 3,7 or 10..20
   bench [--quick] [start] [idle] [kv] [reads] [watch] [catalog] [services] [lists] [restore] [failover] [gossip] [proxy]
         [history] [hosts] [remote [--boards=N]] [hostile [--seconds=N]]
                    measure the core alone, and the agent beside the real Consul in one run

@@ -1,6 +1,6 @@
 //! `cargo xtask sim`: simulates many clusters in an optimised build, and prints one line per failing seed.
 
-use std::ffi::OsStr;
+use std::{ffi::OsStr, process::Command};
 
 use crate::shell::{Result, cargo, step};
 
@@ -46,6 +46,9 @@ fn seeds(args: &mut lexopt::Parser) -> Result<(u64, u64)> {
             other => return Err(other.unexpected().into()),
         }
     }
+    if (first.is_some() || seeds.is_some()) && agent_seeds::try_given::<u64>()?.is_some() {
+        return Err(format!("{} cannot be combined with --seed or --seeds", agent_seeds::VARIABLE).into());
+    }
     // If only a first seed is given, run only that one, to replay a failure.
     Ok((first.unwrap_or(1), seeds.unwrap_or(if first.is_some() { 1 } else { SEEDS })))
 }
@@ -57,7 +60,7 @@ fn seeds(args: &mut lexopt::Parser) -> Result<(u64, u64)> {
 pub fn servers(first: u64, seeds: u64) -> Result<()> {
     let mut command = cargo(&["test", "--profile", "sim", "--locked", "--package", "agent-store", "--lib", "--"]);
     command.args([SERVERS_TEST, "--exact", "--nocapture"]);
-    command.env("LICTOR_SIM_SEED", first.to_string()).env("LICTOR_SIM_SEEDS", seeds.to_string());
+    pass_seeds(&mut command, first, seeds)?;
     step("simulation of raft", &mut command)
 }
 
@@ -67,7 +70,17 @@ pub fn servers(first: u64, seeds: u64) -> Result<()> {
 /// When a seed has failed. Its number and the output of its commands have been printed.
 pub fn rollouts(first: u64, seeds: u64) -> Result<()> {
     let mut command = cargo(&["test", "--profile", "sim", "--locked", "--package", "agent-rollout", "--lib", "sim::"]);
-    step("simulation of rollouts", command.env("LICTOR_SEEDS", format!("{first}..{}", first + seeds)))
+    pass_seeds(&mut command, first, seeds)?;
+    step("simulation of rollouts", &mut command)
+}
+
+/// Passes `seeds` seeds from `first` on to a simulator, unless it inherits the user's.
+fn pass_seeds(command: &mut Command, first: u64, seeds: u64) -> Result<()> {
+    if agent_seeds::try_given::<u64>()?.is_none() {
+        let end = u128::from(first) + u128::from(seeds);
+        command.env(agent_seeds::VARIABLE, format!("{first}..{end}"));
+    }
+    Ok(())
 }
 
 /// Simulates the history, the alerts and the devices of sites, also with the seeds that a quick run leaves out. Without

@@ -1,16 +1,18 @@
 //! Runs many simulated clusters: `cargo xtask sim`. Prints one line per failing seed, and fails if there was one.
-#![allow(clippy::disallowed_types, reason = "tests do not run on MIPS or armel")]
 
 use std::{
     process::ExitCode,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::{AtomicUsize, Ordering},
     thread,
 };
 
-use agent_tests::sim::{
-    churn::{self, Plan},
-    net::Conditions,
-    scenarios::{self, Report},
+use agent_tests::{
+    seeds::{self, Replay},
+    sim::{
+        churn::{self, Plan},
+        net::Conditions,
+        scenarios::{self, Report},
+    },
 };
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -19,15 +21,15 @@ Usage: cargo xtask sim [--seeds N] [--first SEED] [--nodes N]
        cargo xtask sim --scenario NAME [--first SEED] [--seeds N] [--short]
 
   --seeds N      run N seeds (default 20)
-  --first SEED   start with this seed (default 1); a failing seed is replayed with --first SEED --seeds 1
+  --first SEED   start with this seed (default 1)
+                 instead of these two, LICTOR_SEEDS may name the seeds: 7, 3,7 or 10..20
   --nodes N      members of each cluster (default 50)
   --scenario NAME  run one of these at full length (`all`: every one), by default with one seed; --short: shortened
 ";
 
 /// What to run.
 struct Options {
-    seeds: u64,
-    first: u64,
+    seeds: Vec<u64>,
     nodes: usize,
     scenario: Option<String>,
     short: bool,
@@ -52,8 +54,9 @@ fn main() -> ExitCode {
 }
 
 fn options() -> Result<Option<Options>, String> {
-    let mut options = Options { seeds: 20, first: 1, nodes: 50, scenario: None, short: false };
-    let mut seeds = None;
+    let mut options = Options { seeds: Vec::new(), nodes: 50, scenario: None, short: false };
+    let mut first = None;
+    let mut count = None;
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         let mut number = || -> Result<u64, String> {
@@ -61,7 +64,7 @@ fn options() -> Result<Option<Options>, String> {
             value.parse().map_err(|_| format!("{arg} needs a number, not {value:?}"))
         };
         match arg.as_str() {
-            "--seeds" => seeds = Some(number()?),
+            "--seeds" => count = Some(number()?),
             "--scenario" => {
                 let name = args.next().ok_or("--scenario needs a name")?;
                 if name != "all" && !scenarios::ALL.iter().any(|known| known.0 == name) {
@@ -70,13 +73,19 @@ fn options() -> Result<Option<Options>, String> {
                 options.scenario = Some(name);
             }
             "--short" => options.short = true,
-            "--first" => options.first = number()?,
+            "--first" => first = Some(number()?),
             "--nodes" => options.nodes = usize::try_from(number()?).map_err(|error| error.to_string())?,
             "--help" | "-h" => return Ok(None),
             _ => return Err(format!("no option {arg:?}")),
         }
     }
-    options.seeds = seeds.unwrap_or(if options.scenario.is_some() { 1 } else { options.seeds });
+    options.seeds = match seeds::try_given()? {
+        Some(_) if first.is_some() || count.is_some() => {
+            return Err(format!("{} cannot be combined with --first or --seeds", seeds::VARIABLE));
+        }
+        Some(given) => given,
+        None => seeds::counted(first.unwrap_or(1), count.unwrap_or(if options.scenario.is_some() { 1 } else { 20 }))?,
+    };
     if !(4..=1_000).contains(&options.nodes) {
         return Err("--nodes must be 4 to 1000".into());
     }
@@ -88,7 +97,7 @@ fn scenario(name: &str, options: &Options) -> ExitCode {
     let mut failed = false;
     for (name, shows, run) in scenarios::ALL.iter().filter(|known| name == "all" || known.0 == name) {
         println!("{name}: {shows}");
-        for seed in options.first..options.first.saturating_add(options.seeds) {
+        for &seed in &options.seeds {
             let clock = std::time::Instant::now();
             match std::panic::catch_unwind(|| run(seed, !options.short)) {
                 Ok(Ok(Report { trace, steps, figures })) => {
@@ -98,11 +107,11 @@ fn scenario(name: &str, options: &Options) -> ExitCode {
                 }
                 Ok(Err(error)) => {
                     failed = true;
-                    println!("  seed {seed}: {error}");
+                    println!("  {}: {error}", Replay(seed));
                 }
                 Err(_) => {
                     failed = true;
-                    println!("  seed {seed}: panicked, see above");
+                    println!("  {}: panicked, see above", Replay(seed));
                 }
             }
         }
@@ -112,29 +121,24 @@ fn scenario(name: &str, options: &Options) -> ExitCode {
 
 fn run(options: &Options) -> ExitCode {
     let style = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {eta} left").expect("a valid template");
-    let progress = ProgressBar::new(options.seeds).with_style(style);
-    let (next, failed) = (AtomicU64::new(0), AtomicU64::new(0));
+    let progress = ProgressBar::new(options.seeds.len() as u64).with_style(style);
+    let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let plan = Plan { nodes: options.nodes, conditions: Conditions::POOR, shaken: true };
     let workers = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         for _ in 0..workers {
             scope.spawn(|| {
-                loop {
-                    let n = next.fetch_add(1, Ordering::Relaxed);
-                    if n >= options.seeds {
-                        return;
-                    }
-                    let seed = options.first.wrapping_add(n);
+                while let Some(&seed) = options.seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
                     // A panic of the core is a finding like any other, and the other seeds continue.
                     let result = std::panic::catch_unwind(|| churn::run(seed, plan));
                     let line = match result {
                         Ok(Ok(_)) => None,
                         Ok(Err(error)) => Some(error),
-                        Err(_) => Some(format!("seed {seed}, {} nodes: panicked, see above", plan.nodes)),
+                        Err(_) => Some(format!("{} nodes: panicked, see above", plan.nodes)),
                     };
                     if let Some(line) = line {
                         failed.fetch_add(1, Ordering::Relaxed);
-                        progress.suspend(|| println!("{line}"));
+                        progress.suspend(|| println!("{}: {line}", Replay(seed)));
                     }
                     progress.inc(1);
                 }
@@ -143,6 +147,6 @@ fn run(options: &Options) -> ExitCode {
     });
     progress.finish_and_clear();
     let failed = failed.into_inner();
-    println!("{} passed, {failed} failed", options.seeds - failed);
+    println!("{} passed, {failed} failed", options.seeds.len() - failed);
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -316,14 +316,13 @@ fn the_first_call_after_the_clock_has_jumped_succeeds() {
     open.iter().try_for_each(mesh::echoes).unwrap();
 }
 
-/// `LICTOR_SEED` in the environment replays the plan of an earlier run.
+/// `LICTOR_SEEDS` replays the plan of an earlier run.
 #[test]
 #[ignore = "it takes half a minute or more"]
 fn no_random_fault_of_the_servers_lets_a_denied_caller_through() {
-    let given = std::env::var("LICTOR_SEED").ok().map(|seed| seed.parse().unwrap());
-    let seed = given.unwrap_or_else(|| std::time::UNIX_EPOCH.elapsed().unwrap().as_secs());
+    let seed = agent_tests::seeds::one(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs());
     let rounds = mesh_denials::plan(seed, agent_tests::repetitions(2, 30));
-    mesh_denials::run(&rounds).unwrap_or_else(|error| panic!("LICTOR_SEED={seed}: {error}"));
+    mesh_denials::run(&rounds).unwrap();
 }
 
 fn denied_during(fault: Fault) {

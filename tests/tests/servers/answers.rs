@@ -6,12 +6,9 @@ use agent_tests::{
     subject::Program,
 };
 
-/// `LICTOR_SEED` in the environment replays the requests of an earlier run.
+/// `LICTOR_SEEDS` replays the requests of an earlier run.
 fn seed() -> u64 {
-    let seed = std::env::var("LICTOR_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = seed.unwrap_or_else(|| u64::from(std::process::id()));
-    println!("seed {seed}");
-    seed
+    agent_tests::seeds::one(std::process::id().into())
 }
 
 #[test]

@@ -12,20 +12,21 @@ mod desk;
 mod hardware;
 mod model;
 
-use agent_tests::is_long;
-
-use crate::known_truth::given_seeds;
+use agent_tests::{
+    is_long,
+    seeds::{self, Replay},
+};
 
 #[test]
 fn no_history_locks_a_board_out_revives_a_token_or_changes_what_was_not_named() {
     let (seeds, steps) = if is_long() { (1..21, 120) } else { (1..2, 40) };
-    let seeds = given_seeds().unwrap_or(seeds.collect());
+    let seeds = seeds::or(seeds);
     // A history mostly waits, so four run side by side.
     std::thread::scope(|scope| {
         for share in seeds.chunks(seeds.len().div_ceil(4)) {
             scope.spawn(move || {
                 for seed in share {
-                    model::run(*seed, steps).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+                    model::run(*seed, steps).unwrap_or_else(|error| panic!("{}: {error}", Replay(*seed)));
                 }
             });
         }

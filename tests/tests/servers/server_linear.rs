@@ -6,12 +6,10 @@ use agent_tests::{
     subject::Program,
 };
 
-/// `LICTOR_SEED` in the environment replays the plan of an earlier run. The long run checks at least 1,000 histories.
+/// `LICTOR_SEEDS` replays the plan of an earlier run. The long run checks at least 1,000 histories.
 #[test]
 fn histories_of_keys_are_linearizable() {
-    let seed = std::env::var("LICTOR_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = seed.unwrap_or_else(|| u64::from(std::process::id()));
-    println!("seed {seed}");
+    let seed = agent_tests::seeds::one(std::process::id().into());
     let rounds = repetitions(7, 1000 / KEYS as u32 + 1);
     let summary = linear::histories(Program::Lictor, rounds, seed).unwrap();
     println!("{summary:?}");

@@ -22,6 +22,7 @@ use agent_tests::{
     receiver::Receiver,
     repetitions,
     secure_cluster::SecureCluster,
+    seeds::{self, Replay},
     stolen::Thief,
     subject::Program,
     wait,
@@ -230,8 +231,12 @@ fn raises_alert(cluster: &SecureCluster, receiver: &Receiver, seed: u32) -> Resu
     cluster.request("PUT", "/v1/catalog/deregister", &json!({ "Node": node }).to_string()).map(drop)
 }
 
-/// `LICTOR_SEED` in the environment is the first seed. Gossip acts a moment later, so the cause of a failure may be in the
-/// seed before the one that is named.
+/// Whether the user has chosen the seeds. A few of them may contain nothing that the board is allowed to do.
+fn is_replay() -> bool {
+    seeds::given::<u32>().is_some()
+}
+
+/// Gossip acts a moment later, so the cause of a failure may be in the seed before the one that is named. Replay both.
 #[test]
 fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
     let receiver = Receiver::start()?;
@@ -243,9 +248,8 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
     thief.aim(list(&cluster.get("/v1/catalog/nodes")?))?;
     let before = parts(&cluster)?;
 
-    let first: u32 = std::env::var("LICTOR_SEED").map_or(Ok(0), |seed| seed.parse())?;
-    let (seeds, mut has_written, mut has_joined) = (first..first + repetitions(25, 1000), false, false);
-    for seed in seeds.clone() {
+    let (seeds, mut has_written, mut has_joined) = (seeds::or(0..repetitions(25, 1000)), false, false);
+    for &seed in &seeds {
         let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]));
         let mut steps = Vec::new();
         for _ in 0..STEPS {
@@ -254,7 +258,7 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
         }
         let explain = |error| {
             println!("{}", steps.join("\n"));
-            format!("LICTOR_SEED={seed}: {error}")
+            format!("{}: {error}", Replay(seed))
         };
         // A full node would have most of the other registrations refused.
         if seed % 25 >= 15 {
@@ -269,12 +273,12 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
         // The thief may have deleted this node, or have its name.
         let _ = register_off_board(&cluster);
         remote_heartbeat(900)?;
-        if seed % 50 == 49 || seed + 1 == seeds.end {
+        if seed % 50 == 49 || seeds.last() == Some(&seed) {
             raises_alert(&cluster, &receiver, seed)?;
         }
     }
-    assert!(has_written, "the servers have ignored even what the board may register");
-    assert!(has_joined, "the servers have ignored even what the board may gossip");
+    assert!(has_written || is_replay(), "the servers have ignored even what the board may register");
+    assert!(has_joined || is_replay(), "the servers have ignored even what the board may gossip");
 
     // The disruption ends with the thief. In CI, there is no time to wait for the end of flap damping.
     thief.go_silent();
@@ -300,18 +304,18 @@ fn the_board_port_allows_no_exception() -> Result<()> {
     thief.aim(list(&cluster.get("/v1/catalog/nodes")?))?;
     let before = parts(&cluster)?;
 
-    let (first, mut has_written) = (std::env::var("LICTOR_SEED").map_or(Ok(0), |seed| seed.parse::<u32>())?, false);
-    for seed in first..first + repetitions(8, 250) {
+    let (seeds, mut has_written) = (seeds::or(0..repetitions(8, 250)), false);
+    for &seed in &seeds {
         let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]));
         let steps = (0..STEPS).map(|_| thief.step(&mut rng)).collect::<Result<Vec<_>>>();
-        let steps = steps.map_err(|error| format!("LICTOR_SEED={seed}: {error}"))?;
-        stays_small(&cluster, &mut thief, &mut rng).map_err(|error| format!("LICTOR_SEED={seed}: {error}"))?;
-        assert_eq!(before, until("a leader", || parts(&cluster))?, "LICTOR_SEED={seed}:\n{}", steps.join("\n"));
+        let steps = steps.map_err(|error| format!("{}: {error}", Replay(seed)))?;
+        stays_small(&cluster, &mut thief, &mut rng).map_err(|error| format!("{}: {error}", Replay(seed)))?;
+        assert_eq!(before, until("a leader", || parts(&cluster))?, "{}:\n{}", Replay(seed), steps.join("\n"));
         has_written |= steps.iter().any(|step| step.starts_with("Catalog.Register") && step.ends_with("done"));
         remote_heartbeat(900)?;
     }
-    assert!(has_written, "the servers have ignored even what the board may do");
-    raises_alert(&cluster, &receiver, first)?;
+    assert!(has_written || is_replay(), "the servers have ignored even what the board may do");
+    raises_alert(&cluster, &receiver, seeds[0])?;
 
     // Servers of 0.2 have stored this metadata for a board.
     let meta = json!({"device": "udp", "consul-network-segment": ""});
@@ -352,19 +356,18 @@ fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
     register_marked(&cluster, "vault", Some("rival"), "of-the-rival")?;
     let has = |replies: &[u8], mark: &str| replies.windows(mark.len()).any(|part| part == mark.as_bytes());
 
-    let first: u32 = std::env::var("LICTOR_SEED").map_or(Ok(0), |seed| seed.parse())?;
     for (name, site, port) in [(STOLEN, "acme", port), (OFF, "acme", cluster.network.ports.server), (REMOTE, "", port)]
     {
         let flags = if site.is_empty() { vec!["-remote"] } else { vec!["-remote", "-site=acme"] };
         let servers = vec![(cluster.network.address(1), port).into()];
         let mut thief = Thief::remote(&cluster.provision(name, &flags)?, cluster.network.address(9), servers)?;
         thief.aim(list(&cluster.get("/v1/catalog/nodes")?))?;
-        for seed in first..first + repetitions(5, 100) {
+        for seed in seeds::or(0..repetitions(5, 100)) {
             let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]));
             for _ in 0..STEPS {
                 let step = thief.step(&mut rng)?;
                 let node = cluster.get(&format!("/v1/catalog/node/{name}"))?;
-                assert_eq!(text(&node["Node"]["Meta"], "site"), site, "LICTOR_SEED={seed}: {step}");
+                assert_eq!(text(&node["Node"]["Meta"], "site"), site, "{}: {step}", Replay(seed));
             }
         }
         thief.read_everything()?;

@@ -47,7 +47,7 @@ struct Damage(Rng);
 
 impl Damage {
     fn new() -> Self {
-        let seed: u64 = std::env::var("LICTOR_SEEDS").map_or(1, |seed| seed.parse().unwrap());
+        let seed: u64 = agent_tests::seeds::one(1);
         Damage(Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 8])))
     }
 

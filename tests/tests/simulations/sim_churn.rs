@@ -1,27 +1,34 @@
 //! Simulates clusters with packet loss, partitions, pauses and restarts. `cargo xtask sim` runs many more seeds.
 
-use agent_tests::sim::{
-    churn::{self, Plan},
-    net::Conditions,
+use agent_tests::{
+    seeds,
+    sim::{
+        churn::{self, Plan},
+        net::Conditions,
+    },
 };
 
 #[test]
 #[ignore = "it needs minutes of processor time"]
 fn two_hundred_survive_loss_partitions_and_restarts() {
-    let report = churn::run(1, Plan { nodes: 200, conditions: Conditions::POOR, shaken: true }).unwrap();
-    println!("{report:?}");
+    seeds::each([1], |seed| {
+        let report = churn::run(seed, Plan { nodes: 200, conditions: Conditions::POOR, shaken: true }).unwrap();
+        println!("{report:?}");
+    });
 }
 
 #[test]
 fn small_clusters_survive_every_seed() {
-    for seed in 1..=10 {
+    seeds::each(1..=10, |seed| {
         churn::run(seed, Plan { nodes: 12, conditions: Conditions::POOR, shaken: true }).unwrap();
-    }
+    });
 }
 
 #[test]
 fn loss_alone_makes_nobody_fail() {
-    churn::run(2, Plan { nodes: 50, conditions: Conditions::POOR, shaken: false }).unwrap();
+    seeds::each([2], |seed| {
+        churn::run(seed, Plan { nodes: 50, conditions: Conditions::POOR, shaken: false }).unwrap();
+    });
 }
 
 #[test]

@@ -388,7 +388,7 @@ fn nothing_is_registered_until_a_heartbeat_is_accepted() {
 
 #[test]
 fn a_board_finds_the_last_working_server_before_its_deadline() {
-    for seed in 0..20 {
+    agent_seeds::each(0..20, |seed| {
         let mut site = Site::new(seed);
         site.run(5 + u64::from(seed));
         let server = site.line.as_ref().unwrap().server;
@@ -396,7 +396,7 @@ fn a_board_finds_the_last_working_server_before_its_deadline() {
         site.run(200);
         assert!(site.longest_gap() < secs(30 + 45), "seed {seed}: {:?}", site.longest_gap());
         assert_eq!(site.connections, 3, "seed {seed}");
-    }
+    });
 }
 
 #[test]

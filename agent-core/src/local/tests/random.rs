@@ -83,7 +83,7 @@ proptest! {
 #[test]
 fn the_index_changes_no_result() {
     let mut index = <LocalIndex as zerocopy::FromZeros>::new_zeroed();
-    for seed in 0..4 {
+    agent_seeds::each(0..4, |seed| {
         let (mut plain, mut indexed) = (Memory::new(140, 200, 1 << 20), Memory::new(140, 200, 1 << 20));
         let mut sides = [plain.local(), indexed.local()]
             .map(|local| (local, Sync::new(at(0), FULL), Rng::from_seed(&[1; 32]), Server::default()));
@@ -117,5 +117,5 @@ fn the_index_changes_no_result() {
         assert_eq!(sides[0].3.services, sides[1].3.services);
         assert_eq!(sides[0].3.checks, sides[1].3.checks);
         assert!(sides[1].0.services().count() > 64);
-    }
+    });
 }

@@ -190,18 +190,10 @@ fn simulate(seed: u64) -> usize {
     world.receiver.accepted.len()
 }
 
-/// The seeds of `LICTOR_SEEDS`, such as `3,7` or `10..20`, or else the `default` ones.
-fn seeds(default: std::ops::Range<u64>) -> Vec<u64> {
-    let Ok(given) = std::env::var("LICTOR_SEEDS") else { return default.collect() };
-    let number = |text: &str| text.parse::<u64>().unwrap();
-    let range = |part: &str| {
-        part.split_once("..").map_or_else(|| number(part)..number(part) + 1, |(first, end)| number(first)..number(end))
-    };
-    given.split(',').flat_map(range).collect()
-}
-
 fn simulate_all(default: std::ops::Range<u64>) {
-    assert!(seeds(default).into_iter().map(simulate).sum::<usize>() > 0);
+    let mut accepted = 0;
+    agent_seeds::each(default, |seed| accepted += simulate(seed));
+    assert!(accepted > 0);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A seeded simulation of 200 boards that get releases and settings, of which most are bad. Boards lose their power, the command
 //! is killed, gossip keys and update keys rotate, and snapshots are restored.
 //!
-//! `LICTOR_SEEDS=FROM..TO` chooses the seeds. `cargo xtask sim --rollouts` runs a thousand.
+//! `LICTOR_SEEDS` runs other seeds. `cargo xtask sim --rollouts` runs a thousand.
 
 mod command;
 mod device;
@@ -12,7 +12,7 @@ mod world;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::atomic::{AtomicU32, Ordering},
+    sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -144,18 +144,17 @@ fn simulate(seed: u32) -> bool {
     }));
     if ran.is_err() {
         let log = operator.jobs.iter().flat_map(|job| &job.log).map(String::as_str).collect::<Vec<_>>();
-        println!("{}\nseed {seed} has failed, with {:?}", log.join("\n"), &operator.world.flaws[1..]);
+        println!("{}\n{} has failed, with {:?}", log.join("\n"), agent_seeds::Replay(seed), &operator.world.flaws[1..]);
     }
     ran.is_ok()
 }
 
 #[test]
 fn no_board_is_lost_and_no_bad_release_spreads() {
-    let seeds = std::env::var("LICTOR_SEEDS").unwrap_or_else(|_| format!("0..{}", OF_RELEASES.len()));
-    let [from, to] = <[&str; 2]>::from(seeds.split_once("..").unwrap()).map(|seed| seed.parse::<u32>().unwrap());
-    let next = AtomicU32::new(from);
+    let seeds = agent_seeds::or(0..OF_RELEASES.len() as u32);
+    let next = AtomicUsize::new(0);
     let work = || {
-        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|seed| *seed < to);
+        let seeds = std::iter::from_fn(|| seeds.get(next.fetch_add(1, Ordering::Relaxed)).copied());
         seeds.filter(|seed| !simulate(*seed)).collect::<Vec<_>>()
     };
     let failed: Vec<u32> = std::thread::scope(|scope| {
@@ -163,5 +162,5 @@ fn no_board_is_lost_and_no_bad_release_spreads() {
             (0..std::thread::available_parallelism().unwrap().get()).map(|_| scope.spawn(work)).collect();
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
-    assert_eq!(failed, [0_u32; 0], "of the seeds {seeds}");
+    assert!(failed.is_empty(), "these seeds have failed: {failed:?}");
 }

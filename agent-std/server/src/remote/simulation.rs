@@ -1,5 +1,5 @@
 //! Runs the real [`Deadlines`] in virtual time. Raft, the catalog, the network and the boards are models; the boards follow
-//! the retry rules of channel.md §7. `LICTOR_SEEDS=SEED` replays one seed.
+//! the retry rules of channel.md §7. `LICTOR_SEEDS` runs other seeds.
 
 use std::time::Duration;
 
@@ -238,14 +238,16 @@ fn simulate(seed: u32) -> Result<World, String> {
     }
 }
 
-fn check(seeds: std::ops::Range<u32>) {
-    let run = |seed| simulate(seed).unwrap_or_else(|error| panic!("LICTOR_SEEDS={seed}: {error}"));
-    if let Ok(seed) = std::env::var("LICTOR_SEEDS") {
-        run(seed.parse().unwrap());
-        return;
-    }
-    let (detected, survived) = seeds.map(run).fold((0, 0), |sum, it| (sum.0 + it.detected, sum.1 + it.survived));
-    assert!(detected > 0 && survived > 0, "the faults have had no effect");
+fn check(default: std::ops::Range<u32>) {
+    let (mut detected, mut survived) = (0, 0);
+    agent_seeds::each(default, |seed| {
+        let world = simulate(seed).unwrap();
+        detected += world.detected;
+        survived += world.survived;
+    });
+    // A single seed may have no fault that matters.
+    let is_replay = agent_seeds::given::<u32>().is_some();
+    assert!(is_replay || (detected > 0 && survived > 0), "the faults have had no effect");
 }
 
 #[test]

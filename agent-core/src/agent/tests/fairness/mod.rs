@@ -121,7 +121,7 @@ impl Simulation {
 
 fn simulate(kind: Kind) {
     let seeds: u16 = if std::env::var_os("LICTOR_LONG").is_some() { 300 } else { 3 };
-    for number in 0..seeds {
+    agent_seeds::each(0..seeds, |number| {
         println!("{kind:?}, seed {number}");
         let mut seed = [kind as u8; 32];
         seed[..2].copy_from_slice(&number.to_le_bytes());
@@ -147,7 +147,7 @@ fn simulate(kind: Kind) {
             simulation.cluster.fault = None;
         }
         simulation.run(calm + secs(60));
-    }
+    });
 }
 
 #[test]

@@ -31,7 +31,6 @@ use self::{
 use super::{
     EPOCH,
     receiver::{Mood, Receiver},
-    seeds,
 };
 use crate::{
     alerts::{cluster::ClusterAlerts, format::Style, outbox::Delivered},
@@ -171,18 +170,18 @@ async fn simulate(seed: u64) {
 fn passes(seed: u64) -> bool {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let run = std::panic::AssertUnwindSafe(|| runtime.block_on(simulate(seed)));
-    std::panic::catch_unwind(run).inspect_err(|_| eprintln!("that was seed {seed}")).is_ok()
+    std::panic::catch_unwind(run).inspect_err(|_| eprintln!("that was {}", agent_seeds::Replay(seed))).is_ok()
 }
 
 fn simulate_all(default: std::ops::Range<u64>) {
-    let seeds = seeds(default);
+    let seeds = agent_seeds::or(default);
     let share = seeds.len().div_ceil(thread::available_parallelism().map_or(1, usize::from));
     let failed: Vec<u64> = thread::scope(|scope| {
         let failed_of = |part: &[u64]| part.iter().copied().filter(|seed| !passes(*seed)).collect::<Vec<_>>();
         let threads: Vec<_> = seeds.chunks(share).map(|part| scope.spawn(move || failed_of(part))).collect();
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
-    assert!(failed.is_empty(), "repeat them with LICTOR_SEEDS: {failed:?}");
+    assert!(failed.is_empty(), "these seeds have failed: {failed:?}");
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn all_entries(site: &Site) -> BTreeSet<String> {
 
 #[test]
 fn reading_the_changed_parts_gives_the_same_history_as_reading_the_whole_node() {
-    for seed in 0..20 {
+    agent_seeds::each(0..20, |seed| {
         let [by_parts, whole] = [false, true].map(|reads_whole_nodes| {
             let mut random = StdRng::seed_from_u64(seed);
             let mut site = Site { reads_whole_nodes, ..Site::default() };
@@ -56,7 +56,7 @@ fn reading_the_changed_parts_gives_the_same_history_as_reading_the_whole_node() 
         });
         assert!(whole.len() > 20, "seed {seed}");
         assert_eq!(by_parts.symmetric_difference(&whole).next(), None, "seed {seed}");
-    }
+    });
 }
 
 #[test]

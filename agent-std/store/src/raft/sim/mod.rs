@@ -101,38 +101,34 @@ impl Totals {
     }
 }
 
-/// Reads a number from the environment. `cargo xtask sim --raft` sets these variables from its options.
-fn setting(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|text| text.parse().ok())
-}
-
-/// Without settings, this runs as many seeds from 1 on as fit into the time that it has in CI.
+/// Without `LICTOR_SEEDS`, this runs as many seeds from 1 on as fit into the time that it has in CI.
 #[test]
 fn every_seed_keeps_its_promises() {
     const TIME: Duration = Duration::from_secs(15);
-    let first = setting("LICTOR_SIM_SEED").unwrap_or(1);
-    let count = setting("LICTOR_SIM_SEEDS");
+    let given = agent_seeds::given::<u64>();
+    let is_single = given.as_ref().is_some_and(|seeds| seeds.len() == 1);
     let (next, failed, totals, began) = (AtomicU64::new(0), AtomicU64::new(0), Totals::default(), Instant::now());
+    let next_seed = || {
+        let index = next.fetch_add(1, Ordering::Relaxed);
+        match &given {
+            Some(seeds) => seeds.get(index as usize).copied(),
+            None => (index < 3 || began.elapsed() <= TIME).then_some(index + 1),
+        }
+    };
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                loop {
-                    let n = next.fetch_add(1, Ordering::Relaxed);
-                    let over = count.map_or(began.elapsed() > TIME && n >= 3, |count| n >= count);
-                    if over {
-                        return;
-                    }
-                    let seed = first + n;
+                while let Some(seed) = next_seed() {
                     match catch_unwind(AssertUnwindSafe(|| run(seed))) {
                         Ok(world) => {
                             totals.add(&world);
-                            if count == Some(1) {
+                            if is_single {
                                 println!("seed {seed}: trace {:016x}", world.trace.0);
                             }
                         }
                         Err(_) => {
                             failed.fetch_add(1, Ordering::Relaxed);
-                            println!("seed {seed} FAILED, see above; replay: cargo xtask sim --raft --seed {seed}");
+                            println!("FAILED, see above; replay: {} cargo xtask sim --raft", agent_seeds::Replay(seed));
                         }
                     }
                 }
@@ -294,7 +290,7 @@ fn a_port_that_was_closed_for_a_moment_causes_no_election() {
 /// start an election sooner than the leader would.
 #[test]
 fn the_lease_of_a_slow_leader_is_over_before_faster_servers_elect_another() {
-    for seed in (4..=100).step_by(4) {
+    agent_seeds::each((4..=100).step_by(4), |seed| {
         let mut world = World::new(seed, 3);
         world.bootstrap();
         world.run(7000);
@@ -315,7 +311,7 @@ fn the_lease_of_a_slow_leader_is_over_before_faster_servers_elect_another() {
             let leased = until(&mut world).is_some_and(|until| now < until);
             assert!(!leased || world.leader() == Some(slow), "seed {seed}: another one leads within the lease");
         }
-    }
+    });
 }
 
 /// This shows that the simulation can fail.

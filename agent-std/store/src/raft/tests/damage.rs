@@ -107,7 +107,7 @@ fn every_flipped_bit_is_found_or_survived_and_never_loses_a_value() {
 #[test]
 fn a_start_marks_the_last_frame_as_complete() {
     let (mut cuts, mut noticed) = (0, 0);
-    for seed in 1..40 {
+    agent_seeds::each(1..40, |seed| {
         let disk = written(3);
         disk.set_random(seed);
         disk.crash();
@@ -118,7 +118,7 @@ fn a_start_marks_the_last_frame_as_complete() {
         disk.flip(&name, disk.size(&name) * 8 - 1);
         cuts += 1;
         noticed += u32::from(matches!(values(&disk), Err(StorageError::Corrupt { .. })));
-    }
+    });
     assert_eq!(noticed, cuts);
 }
 
@@ -217,7 +217,7 @@ fn entries_wait_while_the_disk_is_full() {
 
 #[test]
 fn entries_read_at_a_start_survive_a_power_cut() {
-    for seed in 1..40 {
+    agent_seeds::each(1..40, |seed| {
         let disk = written(3);
         disk.set_random(seed);
         let mut node = open(&disk).expect("healthy");
@@ -235,7 +235,7 @@ fn entries_read_at_a_start_survive_a_power_cut() {
         assert_eq!(values(&disk).expect("the machine still has all of it"), 4, "seed {seed}");
         disk.crash();
         assert_eq!(values(&disk).expect("a power cut is no damage"), 4, "seed {seed}");
-    }
+    });
 }
 
 #[test]
