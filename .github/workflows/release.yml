@@ -21,7 +21,7 @@ jobs:
     permissions:
       contents: read
     # xtask installs the cross compilers of Debian 12 as root.
-    container: rust:1.95-bookworm
+    container: rust:bookworm
     steps:
       - uses: actions/checkout@v6
         with:
@@ -32,6 +32,8 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update -qq
+          # rust-toolchain.toml has the version.
+          rustup toolchain install
           rustup component add rust-src
 
       - name: Compare the tag with the version

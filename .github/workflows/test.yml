@@ -37,7 +37,7 @@ jobs:
     timeout-minutes: ${{ inputs.long && 360 || 90 }}
     # xtask installs packages of Debian 12 as root, and takes the real Consul and Serf from Debian's mirror.
     container:
-      image: rust:1.95-bookworm
+      image: rust:bookworm
       # Tests create network and mount namespaces (--privileged), and wait until killed processes are reaped (--init).
       # Chromium needs more shared memory than Docker's 64 MB.
       options: --privileged --init --shm-size 2g
@@ -54,7 +54,9 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update -qq
           DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends python3-pip
-          rustup component add clippy rustfmt rust-src
+          # rust-toolchain.toml has the version.
+          rustup toolchain install
+          rustup component add rust-src
 
       - uses: actions/setup-node@v6
         with:

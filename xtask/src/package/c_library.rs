@@ -105,15 +105,15 @@ pub fn manifest() -> PathBuf {
     root().join(CRATE).join("Cargo.toml")
 }
 
-/// The command that runs clippy for this machine, with log lines or without.
+/// The command that runs cargo's `clippy` or `check` for this machine, with log lines or without.
 ///
 /// # Errors
 /// When the compiler does not say which machine this is.
-pub fn lints(has_log: bool) -> Result<Command> {
-    let mut clippy = cargo("clippy", &host()?.target, VARIANTS[usize::from(!has_log)].1)?;
+pub fn check(subcommand: &str, has_log: bool) -> Result<Command> {
+    let mut check = cargo(subcommand, &host()?.target, VARIANTS[usize::from(!has_log)].1)?;
     // It runs with low priority, so a build must never have to wait for its folder.
-    clippy.args(["--", "-D", "warnings"]).env("CARGO_TARGET_DIR", root().join(FOLDER).join("lints"));
-    Ok(clippy)
+    check.env("CARGO_TARGET_DIR", root().join(FOLDER).join("lints"));
+    Ok(check)
 }
 
 fn processors() -> Result<[Processor; 4]> {

@@ -8,7 +8,10 @@ use std::{
 
 use serde_json::Value;
 
-use super::areas::{Area, COMPUTING, Module, OTHER_CRATES, SERVER_CRATES};
+use super::{
+    areas::{Area, COMPUTING, Module, OTHER_CRATES, SERVER_CRATES},
+    strictness,
+};
 use crate::shell::{self, Result, cargo, step};
 
 /// All features of the boards' driver that work on a host. All steps use this one set, because any other set would
@@ -101,12 +104,13 @@ impl Built {
     }
 }
 
-/// A cargo command for the whole workspace. With `lints`, clippy's driver compiles our crates, and a warning is an error.
-/// That spares a run of `cargo clippy`, which would check them and all dependencies a second time.
+/// A cargo command for the whole workspace. With `lints`, if the run is [strict](strictness), clippy's driver compiles our
+/// crates, and a warning is an error. That spares a run of `cargo clippy`, which would check them and all dependencies a
+/// second time.
 pub fn workspace(words: &[&str], lints: bool) -> Command {
     let mut command = cargo(words);
     command.args(WORKSPACE).args(FEATURES);
-    if lints {
+    if lints && strictness::is_strict() {
         command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CLIPPY_ARGS", "-Dwarnings");
     }
     command
@@ -187,7 +191,7 @@ fn tests(targets: &[&str], long: bool, lints: bool) -> Result<Vec<Built>> {
     if long {
         command.args(LONG);
     }
-    run(if lints { "tests are built and linted" } else { "tests are built" }, command)
+    run(if lints && strictness::is_strict() { "tests are built and linted" } else { "tests are built" }, command)
 }
 
 /// Runs cargo without starting the tests, and reads what it has built.

@@ -6,7 +6,7 @@ use std::process::Command;
 use super::{
     areas::Area,
     build::{self, LONG},
-    deny, python, skipped, workflows,
+    deny, python, skipped, strictness, workflows,
 };
 use crate::{
     firmware,
@@ -23,6 +23,9 @@ const BARE_TARGETS: [&str; 3] = ["thumbv6m-none-eabi", "thumbv7m-none-eabi", "ri
 /// # Errors
 /// When some are not.
 pub fn format() -> Result<()> {
+    if !strictness::is_strict() {
+        return Ok(());
+    }
     shell::step("formatting", &mut cargo(&["fmt", "--all", "--check"]))?;
     let mut library = cargo(&["fmt", "--check", "--manifest-path"]);
     shell::step("formatting of the library for C", library.arg(c_library::manifest()))
@@ -49,11 +52,12 @@ fn run_on_host(is_whole_run: bool) -> Result<()> {
     let all = |words: &[&str]| build::workspace(words, is_whole_run);
     let mut ends = Vec::new();
     if !is_whole_run {
-        ends.push(quietly("lints", all(&["clippy", "--all-targets"]).args(LONG).args(["--", "-D", "warnings"])));
+        let mut lint = all(&[strictness::subcommand(), "--all-targets"]);
+        ends.push(quietly("lints", strictness::deny_warnings(lint.args(LONG))));
     }
     // With the flags of the tests, no crate is compiled again.
     ends.push(quietly("examples in the docs", &mut all(&["test", "--doc", "--quiet"])));
-    ends.push(c_library::lints(true).and_then(|mut clippy| quietly("lints of the library for C", &mut clippy)));
+    ends.push(library_for_c("lints of the library for C", true));
     ends.push(deny::licences());
     ends.push(types());
     ends.push(python::check());
@@ -67,18 +71,24 @@ fn run_on_host(is_whole_run: bool) -> Result<()> {
 /// The steps that failed. Their output has been shown.
 pub fn run_all() -> Result<()> {
     let mut docs = build::workspace(&["doc", "--no-deps"], false);
-    let log_reader = ["clippy", "--locked", "--package", "agent-log", "--", "-D", "warnings"];
-    let client = ["clippy", "--locked", "--package", "agent-std", "--no-default-features", "--", "-D", "warnings"];
-    let quiet_library = "lints of the library for C without log lines";
+    if strictness::is_strict() {
+        docs.env("RUSTDOCFLAGS", "-D warnings");
+    }
+    let client = ["--package", "agent-std", "--no-default-features"];
     shell::all_of(vec![
         format(),
         run_on_host(false),
-        quietly("docs", docs.env("RUSTDOCFLAGS", "-D warnings")),
-        quietly("lints of the reader of boards' logs", &mut cargo(&log_reader)),
-        quietly("lints of the client for small machines", &mut cargo(&client)),
-        c_library::lints(false).and_then(|mut clippy| quietly(quiet_library, &mut clippy)),
+        quietly("docs", &mut docs),
+        quietly("lints of the reader of boards' logs", &mut strictness::lint(&["--package", "agent-log"])),
+        quietly("lints of the client for small machines", &mut strictness::lint(&client)),
+        library_for_c("lints of the library for C without log lines", false),
         firmware::check_untested(true),
     ])
+}
+
+fn library_for_c(title: &str, has_log: bool) -> Result<()> {
+    let mut lint = c_library::check(strictness::subcommand(), has_log)?;
+    quietly(title, strictness::deny_warnings(&mut lint))
 }
 
 /// Checks the core with the features and on the processors of boards.
@@ -135,8 +145,8 @@ fn features(each: bool) -> Result<()> {
     );
     let alone = if each { names.clone() } else { Vec::new() };
     for set in [String::new(), names.join(",")].into_iter().chain(alone) {
-        let mut check = cargo(&["clippy", "--package", "agent-core", "--locked", "--no-default-features"]);
-        quietly(&format!("features [{set}]"), check.args(["--features", &set, "--", "-D", "warnings"]))?;
+        let mut lint = strictness::lint(&["--package", "agent-core", "--no-default-features", "--features", &set]);
+        quietly(&format!("features [{set}]"), &mut lint)?;
     }
     Ok(())
 }

@@ -19,6 +19,7 @@ mod python;
 mod schedule;
 mod semver;
 mod skipped;
+mod strictness;
 mod summary;
 pub mod supervisor;
 mod systems;

@@ -1,6 +1,7 @@
 //! Checks the program for macOS and Windows. Nothing here can run the one for macOS; the test `windows` runs the other
 //! one.
 
+use super::strictness;
 use crate::{
     shell::{self, Result, cargo},
     toolchain::add_target,
@@ -15,7 +16,7 @@ const SYSTEMS: [(&str, &str); 2] = [("macOS", "aarch64-apple-darwin"), ("Windows
 /// # Errors
 /// When it does not compile, or has warnings.
 pub fn check() -> Result<()> {
-    let mut check = cargo(&["clippy", "--locked", "--package", "agent-std"]);
+    let mut check = cargo(&[strictness::subcommand(), "--locked", "--package", "agent-std"]);
     let mut found = Vec::new();
     for (system, target) in SYSTEMS {
         if let Err(error) = add_target(target) {
@@ -32,7 +33,7 @@ pub fn check() -> Result<()> {
     if found.is_empty() {
         return Ok(());
     }
-    check.args(["--", "-D", "warnings"]);
+    strictness::deny_warnings(&mut check);
     let title = format!("the program for {}", found.join(" and "));
     shell::step_quietly(&title, &mut shell::with_priority(19, &check))
 }

@@ -43,10 +43,13 @@ mod tests {
     }
 
     #[test]
-    fn every_workflow_uses_the_rust_version_of_the_workspace() {
-        let image = format!("rust:{}-bookworm", env!("CARGO_PKG_RUST_VERSION"));
+    fn every_container_installs_the_compiler_that_the_clone_selects() {
         for path in files().unwrap() {
-            assert!(fs::read_to_string(&path).unwrap().contains(&image), "{} does not use {image}", path.display());
+            let workflow = fs::read_to_string(&path).unwrap();
+            let containers = workflow.matches(" rust:").count();
+            assert!(containers > 0, "{}", path.display());
+            assert_eq!(workflow.matches(" rust:bookworm\n").count(), containers, "{}", path.display());
+            assert_eq!(workflow.matches(" rustup toolchain install").count(), containers, "{}", path.display());
         }
     }
 

@@ -387,7 +387,7 @@ struct Limited(AtomicUsize);
 
 impl Tokens for Limited {
     fn authorizer(&self, _: &str) -> Result<Arc<dyn Authorizer>, RpcError> {
-        let left = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        let left = self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         left.map(|_| Arc::new(AllowAll) as Arc<dyn Authorizer>).map_err(|_| RpcError::endpoint("ACL not found"))
     }
 }
