@@ -146,7 +146,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
         "run" => {
             packages::ensure(&QEMU)?;
             // This is the harness that the tests use, so that people see the same board as the tests.
-            let mut run = cargo(&["run", "--quiet", "--package", "agent-tests", "--bin", "board", "--"]);
+            let mut run = cargo(&["run", "--locked", "--quiet", "--package", "agent-tests", "--bin", "board", "--"]);
             step("board", run.args(args.raw_args()?))
         }
         "size" => size(args),
@@ -234,7 +234,7 @@ pub fn check_untested(with_others: bool) -> Result<()> {
     let examples = EXAMPLES.map(|(name, target, std)| (root().join("agent-embedded/examples").join(name), target, std));
     let others = examples.into_iter().chain([(root().join(BOOT.0), BOOT.1, "core")]).filter(|_| with_others);
     for (folder, target, std) in boards.chain(others) {
-        let mut check = Toolchain::find(target)?.cargo(target, std, &["check", "--release"]);
+        let mut check = Toolchain::find(target)?.cargo(target, std, &["check", "--locked", "--release"]);
         in_folder(&mut check, &folder, &root().join(SHARED));
         // Boards that are built for size may use unstable features. If the others were built without this permission,
         // or with other debug information, cargo would compile the same macros again.
@@ -321,7 +321,7 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
     let has_second = boot.is_some() && [DEFAULT, FAULTY].contains(&features);
     let second = has_second.then(|| (elf.with_extension(SECOND), " for the second slot"));
     for (elf, slot) in [(elf.clone(), "")].into_iter().chain(second) {
-        let (toolchain, args) = (Toolchain::find(board.target)?, &["rustc", "--release"]);
+        let (toolchain, args) = (Toolchain::find(board.target)?, &["rustc", "--locked", "--release"]);
         let mut build = match board.for_size {
             true if board.locates_panics() => toolchain.cargo_without_frame_pointer(board.target, board.std, args)?,
             true => toolchain.cargo_for_size(board.target, board.std, args)?,
@@ -382,7 +382,7 @@ fn build_boot_tests() -> Result<PathBuf> {
 
 /// Builds a part of `boards/boot`, and returns the ELF file `name`.
 fn build_boot(target: &str, args: &[&str], name: &str) -> Result<Vec<u8>> {
-    let mut build = Toolchain::find(target)?.cargo(target, "core", &["build", "--release"]);
+    let mut build = Toolchain::find(target)?.cargo(target, "core", &["build", "--locked", "--release"]);
     in_folder(build.args(args), &root().join(BOOT.0), &root().join(SHARED_STABLE));
     shell::step_quietly("boot loader", &mut build)?;
     read(&root().join(SHARED_STABLE).join(target).join("release").join(name))

@@ -181,7 +181,7 @@ fn stack(modules: &[&str], elf: &Path) -> Result<u32> {
     let is_new = |path: &Path| fs::metadata(path).and_then(|meta| meta.modified()).ok();
     if is_new(&note).is_none_or(|measured| is_new(elf).is_some_and(|built| built > measured)) {
         packages::ensure(&QEMU)?;
-        let mut tests = cargo(&["test", "--package", "agent-tests", "--test", "boards", "--"]);
+        let mut tests = cargo(&["test", "--locked", "--package", "agent-tests", "--test", "boards", "--"]);
         step("peak of the stack", tests.args(modules))?;
     }
     let text = String::from_utf8(read(&note)?).unwrap_or_default();
