@@ -10,12 +10,12 @@
 //!  agent ◀─ heard ── └───────┘ ◀── cipher_in ── socket
 //! ```
 
-use core::{
-    net::SocketAddr,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use core::sync::atomic::{AtomicBool, Ordering};
 
-use agent_core::agent::{StreamId, StreamInput};
+use agent_core::{
+    agent::{StreamId, StreamInput},
+    net::{self, SocketAddr},
+};
 use embassy_futures::select::{Either, Either3, select, select3};
 use embassy_net::tcp::{TcpReader, TcpSocket, TcpWriter};
 use embassy_sync::{blocking_mutex::raw::CriticalSectionRawMutex, mutex::Mutex, pipe::Pipe, signal::Signal};
@@ -148,9 +148,9 @@ enum Outcome {
 
 fn log_end(peer: Option<SocketAddr>, outcome: Outcome) {
     if outcome == Outcome::Lost
-        && let Some(SocketAddr::V4(peer)) = peer
+        && let Some(ip) = peer.and_then(|peer| net::v4(peer.ip()))
     {
-        let [a, b, c, d] = peer.ip().octets();
+        let [a, b, c, d] = ip.octets();
         log!(info, "the secured connection to {}.{}.{}.{} is lost", a, b, c, d);
     }
 }

@@ -6,16 +6,13 @@
 use core::{cell::Cell, net::SocketAddr};
 
 use embassy_net::{
-    Stack,
+    IpAddress, IpEndpoint, Stack,
     udp::{PacketMetadata, UdpSocket},
 };
 use embassy_sync::blocking_mutex::{Mutex, raw::CriticalSectionRawMutex};
 use embassy_time::{Duration, Instant, Timer, with_timeout};
 
-use crate::{
-    clock::{endpoint, socket_addr},
-    fmt::log,
-};
+use crate::fmt::log;
 
 /// Seconds from 1900, when SNTP's time begins, to 1970, when Unix time begins.
 const EPOCHS: u64 = 2_208_988_800;
@@ -64,16 +61,19 @@ pub async fn sync_time(stack: Stack<'_>, server: SocketAddr, salt: u64) -> ! {
 }
 
 async fn ask(stack: Stack<'_>, server: SocketAddr, nonce: u64) -> Option<u64> {
+    // These boards do not support IPv6.
+    let SocketAddr::V4(server) = server else { return None };
+    let server = IpEndpoint::new(IpAddress::Ipv4(*server.ip()), server.port());
     let (mut rx, mut tx) = ([0; MESSAGE + 24], [0; MESSAGE]);
     let (mut rx_meta, mut tx_meta) = ([PacketMetadata::EMPTY; 2], [PacketMetadata::EMPTY; 1]);
     let mut socket = UdpSocket::new(stack, &mut rx_meta, &mut rx, &mut tx_meta, &mut tx);
     socket.bind(0).ok()?;
-    socket.send_to(&question(nonce), endpoint(server)?).await.ok()?;
+    socket.send_to(&question(nonce), server).await.ok()?;
     let answer = async {
         let mut message = [0; MESSAGE + 24];
         loop {
             if let Ok((len, meta)) = socket.recv_from(&mut message).await
-                && socket_addr(meta.endpoint) == Some(server)
+                && meta.endpoint == server
                 && let Some(seconds) = answer(&message[..len], nonce)
             {
                 return seconds;
