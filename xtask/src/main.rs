@@ -34,9 +34,9 @@ Usage: cargo xtask <task>
                    run what both have for some areas: lints, core, servers, cli, boards, peers, simulations
                    MODULE: only this file of tests/tests/AREA, such as qemu_join
                    --long: run the long tests, which takes hours, and record each pass in tests/long.txt
-                   --due MINUTES: the same for this long, and only with those that have not passed on this version
+                   --due MINUTES: the same for this long, and only with those that are due
                    --jobs N: run N long tests at a time, instead of one
-  due              list the long tests that are due or incomplete on this version; fails if one is due
+  due              list the long tests that are due or incomplete, and why; fails if one is due
   advisories       compare all dependencies with RustSec's advisories, which it downloads
   hardware-test --board NAME
                    test a real board in a quarter of an hour, and print a report; `--help` lists the options

@@ -3,6 +3,8 @@
 //! A long test is a module of cross-crate tests that does more with `--long` than in CI, or one of the [`steps`]. Each
 //! runs in a process of its own, and is recorded as soon as it has passed, so that the whole can be run in pieces.
 
+mod checkout;
+mod product;
 mod queue;
 mod record;
 pub mod steps;
@@ -15,6 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use checkout::Checkout;
 use queue::Queue;
 use record::{Record, Standing};
 use steps::{STEPS, Step};
@@ -30,9 +33,6 @@ use crate::{
     firmware, packages, peers,
     shell::{self, Result, lock},
 };
-
-/// The version that is tested.
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The only variable of ours that does not change what is tested, or for how long.
 const HARMLESS_VARIABLE: &str = "LICTOR_PEERS";
@@ -76,6 +76,11 @@ impl LongTest {
     /// Whether it needs a pass before a release. CI runs all that a module without a longer form has.
     fn is_recorded(self) -> bool {
         self.module().is_none_or(|module| module.seconds_at_full_length().is_some())
+    }
+
+    /// Whether any change of product code makes it due.
+    fn follows_product(self) -> bool {
+        product::TESTS.contains(&self.name())
     }
 
     fn name(self) -> &'static str {
@@ -139,9 +144,16 @@ pub fn run_due(mut tests: Vec<LongTest>, jobs: usize, time: Duration) -> Result<
         return Err(format!("{variable} may change what is tested, so no pass could be recorded: unset it").into());
     }
     let record = Record::read(&record::path())?;
-    let standing = |test: &LongTest| record.standing(test.name(), VERSION);
+    let checkout = Checkout::read();
+    let standing = |test: &LongTest| record.standing(test.name(), &checkout);
     tests.retain(|test| test.is_recorded() && standing(test) != Standing::Passed && test.usual_time() <= time);
-    tests.sort_by_key(|test| (standing(test) != Standing::Due, test.usual_time()));
+    if !checkout.is_committed() && tests.iter().any(|test| test.follows_product()) {
+        eprintln!(
+            "Tests that must pass on committed code are left out, because this checkout is not exactly a commit."
+        );
+        tests.retain(|test| !test.follows_product());
+    }
+    tests.sort_by_key(|test| (!standing(test).is_due(), test.usual_time()));
     let ended = match tests.is_empty() {
         true => Ok(()),
         false => Run::prepare(&tests, Some(deadline), Some(record::path()))?.finish(tests, jobs),
@@ -164,27 +176,29 @@ pub fn check(args: &mut lexopt::Parser) -> Result<()> {
     }
 }
 
-/// Lists the long tests that have not passed on this version. Returns how many are due.
+/// Lists the long tests that have not passed on this checkout, each with the reason. Returns how many are due.
 fn print_standings() -> Result<usize> {
     let record = Record::read(&record::path())?;
+    let checkout = Checkout::read();
     let mut due = Vec::new();
     for test in LongTest::all() {
-        match record.standing(test.name(), VERSION) {
+        match record.standing(test.name(), &checkout) {
             Standing::Passed => {}
             Standing::Incomplete(parts) => println!("incomplete: {}, because this could not run: {parts}", test.name()),
-            Standing::Due => due.push(test),
+            Standing::Due(reason) => due.push((test, reason)),
         }
     }
-    due.sort_by_key(|test| test.usual_time());
+    due.sort_by_key(|(test, _)| test.usual_time());
     let minutes = |time: Duration| time.as_secs().div_ceil(60);
-    for test in &due {
-        println!("due: {} (about {} min)", test.name(), minutes(test.usual_time()));
+    for (test, reason) in &due {
+        println!("due: {} (about {} min), because {reason}", test.name(), minutes(test.usual_time()));
     }
+    let version = checkout.version;
     match due.len() {
-        0 => println!("No long test is due for {VERSION}."),
+        0 => println!("No long test is due for {version}."),
         count => {
-            let total = minutes(due.iter().map(|test| test.usual_time()).sum());
-            println!("Long tests that are due for {VERSION}: {count}, which take about {total} min.");
+            let total = minutes(due.iter().map(|(test, _)| test.usual_time()).sum());
+            println!("Long tests that are due for {version}: {count}, which take about {total} min.");
         }
     }
     Ok(due.len())
@@ -203,8 +217,8 @@ struct Run {
     programs: Vec<Built>,
     /// The file in which passes are recorded, if they are.
     record: Option<PathBuf>,
-    /// The commit that it tests.
-    commit: String,
+    /// The code that it has built.
+    checkout: Checkout,
     ends: Mutex<Vec<Result<()>>>,
 }
 
@@ -218,7 +232,7 @@ impl Run {
         let modules: Vec<&Module> = tests.iter().filter_map(|test| test.module()).collect();
         let areas: Vec<Area> = tests.iter().map(|test| test.area()).collect();
         let starts_agents = areas.iter().any(|area| ![Area::Lints, Area::Core].contains(area));
-        let commit = record::commit();
+        let checkout = Checkout::read();
         let mut needed = plan::packages_of(&areas, starts_agents);
         needed.extend(modules.iter().flat_map(|module| module.packages_at_full_length()));
         packages::ensure(&needed)?;
@@ -232,7 +246,7 @@ impl Run {
         if starts_agents {
             build::build_started()?;
         }
-        Ok(Run { setting, programs, record, commit, ends: Mutex::default() })
+        Ok(Run { setting, programs, record, checkout, ends: Mutex::default() })
     }
 
     /// Runs `tests` in their order. Those that need the processors for themselves come first.
@@ -280,10 +294,11 @@ impl Run {
             return ended.map(drop);
         }
         let recorded = self.record.as_ref().map_or(Ok(()), |path| {
+            let tested = self.checkout.until(&Checkout::read());
             Record::update(path, |record| match &ended {
-                Ok(Ended::Passed { left_out }) => record.note_pass(test.name(), VERSION, &self.commit, left_out),
+                Ok(Ended::Passed { left_out }) => record.note_pass(test.name(), &tested, left_out),
                 Ok(Ended::OutOfTime) => {}
-                Err(_) => record.note_failure(test.name(), VERSION),
+                Err(_) => record.note_failure(test.name(), tested.version),
             })
         });
         shell::all_of(vec![ended.map(drop), recorded])
@@ -352,13 +367,14 @@ mod tests {
         let write = r#"printf %s "$1" >"$2" && chmod +x "$2""#;
         assert!(Command::new("sh").args(["-c", write, "sh", script]).arg(&xtask).status().unwrap().success());
         let path = folder.path().join("long.txt");
+        let checkout = Checkout { version: "0.5.0", commit: "1234abcd".to_owned(), product: Ok("outdated".to_owned()) };
         // A failure takes this pass back.
-        Record::update(&path, |record| record.note_pass("stand_in_fails", VERSION, "older", &[])).unwrap();
+        Record::update(&path, |record| record.note_pass("stand_in_fails", &checkout, &[])).unwrap();
         let run = |steps: &'static [Step], time| {
             let deadline = Some(Instant::now() + time);
             let setting = Setting { peers: PathBuf::new(), xtask: xtask.clone(), long: true, deadline };
-            let (record, commit) = (Some(path.clone()), "1234abcd".to_owned());
-            let run = Run { setting, programs: Vec::new(), record, commit, ends: Mutex::default() };
+            let (record, checkout) = (Some(path.clone()), checkout.clone());
+            let run = Run { setting, programs: Vec::new(), record, checkout, ends: Mutex::default() };
             run.finish(steps.iter().map(LongTest::Step).collect(), 2)
         };
 
@@ -369,8 +385,9 @@ mod tests {
 
         let record = Record::read(&path).unwrap();
         assert_eq!(record.names().collect::<Vec<_>>(), ["stand_in_passes", "stand_in_skips"]);
-        assert!(record.to_string().contains(&format!("\nstand_in_passes passed {VERSION}@1234abcd\n")));
-        assert_eq!(record.standing("stand_in_skips", VERSION), Standing::Incomplete("step for macOS"));
+        // This clone does not have the product code with which the run began, so no digest is recorded.
+        assert!(record.to_string().contains("\nstand_in_passes passed 0.5.0@1234abcd\n"));
+        assert_eq!(record.standing("stand_in_skips", &checkout), Standing::Incomplete("step for macOS"));
     }
 
     #[test]
