@@ -41,7 +41,10 @@ pub fn run(areas: &[Area]) -> Result<()> {
         ends.push(run_on_host(build::includes_lints(areas)));
     }
     if areas.contains(&Area::Core) {
-        ends.push(features(false));
+        ends.push(core_with_no_and_all_features());
+    }
+    if areas.contains(&Area::Boards) {
+        ends.push(each_feature("agent-embedded"));
     }
     shell::all_of(ends)
 }
@@ -101,7 +104,7 @@ pub fn check_core_features() -> Result<()> {
         ["test", "--package", "agent-core", "--lib", "--locked", "--no-default-features", "--features", "names"];
     let parts = ["--quiet", "--", "pool::tests::life", "pool::tests::hostile", "local::tests"];
     let tests = quietly("tests of the core as small boards have it", cargo(&small).args(parts));
-    shell::all_of(vec![tests, features(true), no_alloc()])
+    shell::all_of(vec![tests, each_feature("agent-core"), no_alloc()])
 }
 
 pub(super) fn quietly(title: &str, command: &mut Command) -> Result<()> {
@@ -137,18 +140,28 @@ fn types() -> Result<()> {
     quietly("types of the web UI", &mut check)
 }
 
-/// Checks agent-core without features and with all of them; with `each` also with every single feature.
-fn features(each: bool) -> Result<()> {
-    let names = feature_names(
-        &std::fs::read_to_string(shell::root().join("agent-core/Cargo.toml"))
-            .map_err(|error| format!("agent-core/Cargo.toml: {error}"))?,
-    );
-    let alone = if each { names.clone() } else { Vec::new() };
-    for set in [String::new(), names.join(",")].into_iter().chain(alone) {
-        let mut lint = strictness::lint(&["--package", "agent-core", "--no-default-features", "--features", &set]);
-        quietly(&format!("features [{set}]"), &mut lint)?;
-    }
-    Ok(())
+/// Checks `agent-core` without features, and with all of them.
+fn core_with_no_and_all_features() -> Result<()> {
+    let all = features_of("agent-core")?.join(",");
+    shell::all_of(vec![with_features("agent-core", ""), with_features("agent-core", &all)])
+}
+
+/// Checks a library without features, and with each one alone.
+fn each_feature(package: &str) -> Result<()> {
+    let sets = [String::new()].into_iter().chain(features_of(package)?);
+    shell::all_of(sets.map(|set| with_features(package, &set)).collect())
+}
+
+fn with_features(package: &str, set: &str) -> Result<()> {
+    let mut lint = strictness::lint(&["--package", package, "--no-default-features", "--features", set]);
+    quietly(&format!("{package} with the features [{set}]"), &mut lint)
+}
+
+/// The features of a library, whose folder has the name of its package.
+fn features_of(package: &str) -> Result<Vec<String>> {
+    let path = shell::root().join(package).join("Cargo.toml");
+    let manifest = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(feature_names(&manifest))
 }
 
 /// The names in the `[features]` table of a manifest.
@@ -189,5 +202,6 @@ mod tests {
     fn features_are_read_from_the_manifest() {
         let manifest = "[package]\nname = \"x\"\n[features]\ndefault = []\n# words = no feature\na = []\nb-c = [\"dep:d\"]\n[dependencies]\ne = \"1\"\n";
         assert_eq!(feature_names(manifest), ["a", "b-c"]);
+        assert!(features_of("agent-embedded").unwrap().contains(&"tls".to_owned()));
     }
 }
