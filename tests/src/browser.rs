@@ -62,7 +62,7 @@ pub fn server(settings: &Value) -> Result<Agent> {
     for (key, value) in settings.as_object().into_iter().flatten() {
         all[key] = value.clone();
     }
-    let mut agent = Agent::start(Network::free(1)?, 1, Program::Lictor, Role::Server(1), &all)?;
+    let mut agent = Agent::start(Network::free()?, 1, Program::Lictor, Role::Server(1), &all)?;
     agent.ready()?;
     Ok(agent)
 }

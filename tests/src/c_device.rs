@@ -13,13 +13,13 @@ use serde_json::{Value, json};
 
 use crate::{
     Result,
+    cluster::Cluster,
     cluster::{Agent, Role, Status},
     dns::{self, Record, RecordType},
     http::{list, text},
     peers::root,
     ports::Network,
     process::Process,
-    secure_cluster::SecureCluster,
     subject::Program,
     wait,
 };
@@ -92,7 +92,7 @@ pub fn check_symbols(archive: &Path, library: &Path, tools: &str) -> Result<()> 
 /// # Errors
 /// It does not start.
 pub fn start_consul() -> Result<Agent> {
-    let mut server = Agent::start(Network::free(1)?, 1, Program::Consul, Role::Server(1), &json!({ "encrypt": KEY }))?;
+    let mut server = Agent::start(Network::free()?, 1, Program::Consul, Role::Server(1), &json!({ "encrypt": KEY }))?;
     server.ready()?;
     Ok(server)
 }
@@ -127,11 +127,11 @@ pub fn example_joins(example: &Path) -> Result<()> {
         wait::check(status.success(), || status.to_string())?;
         finds_thermo(dns, &[])
     };
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     cluster.provision(NAME, &[])?;
     let mut with_page = Command::new(example);
     with_page.env_clear().arg(cluster.path(&format!("{NAME}.img")));
-    follow(with_page, cluster.network.address(2), cluster.servers[0].dns)?;
+    follow(with_page, cluster.network.address(2), cluster.servers[0].dns())?;
     drop(cluster);
 
     let consul = start_consul()?;
@@ -202,7 +202,7 @@ pub struct Trial<'a> {
     pub device: Device,
     /// Its page of settings.
     pub page: Vec<u8>,
-    cluster: &'a SecureCluster,
+    cluster: &'a Cluster,
     launch: Launch<'a>,
     address: IpAddr,
 }
@@ -212,7 +212,7 @@ impl<'a> Trial<'a> {
     ///
     /// # Errors
     /// What has not happened.
-    pub fn start(cluster: &'a SecureCluster, launch: Launch<'a>, address: IpAddr) -> Result<Self> {
+    pub fn start(cluster: &'a Cluster, launch: Launch<'a>, address: IpAddr) -> Result<Self> {
         Trial::start_with(cluster, launch, address, &[])
     }
 
@@ -220,10 +220,10 @@ impl<'a> Trial<'a> {
     ///
     /// # Errors
     /// What has not happened.
-    pub fn start_with(cluster: &'a SecureCluster, launch: Launch<'a>, address: IpAddr, flags: &[&str]) -> Result<Self> {
+    pub fn start_with(cluster: &'a Cluster, launch: Launch<'a>, address: IpAddr, flags: &[&str]) -> Result<Self> {
         let page = cluster.provision(NAME, &[&["-watch-key=order"], flags].concat())?;
         let device = Device::start(launch, &page, &[])?;
-        finds_thermo(cluster.servers[0].dns, &[address])?;
+        finds_thermo(cluster.servers[0].dns(), &[address])?;
         Ok(Trial { device, page, cluster, launch, address })
     }
 
@@ -382,11 +382,11 @@ impl<'a> Trial<'a> {
 
     /// A failed check ends the answers of DNS, and `status` shows it.
     fn fails_and_recovers(&self) -> Result<()> {
-        let dns = self.cluster.servers[0].dns;
+        let dns = self.cluster.servers[0].dns();
         self.order("break")?;
         finds_thermo(dns, &[])?;
         wait::until("status", TIMEOUT, || {
-            let output = self.cluster.command(&["status"])?.env("CONSUL_HTTP_TOKEN", &self.cluster.token).output()?;
+            let output = self.cluster.command(&["status"]).env("CONSUL_HTTP_TOKEN", &self.cluster.token).output()?;
             let said = String::from_utf8(output.stdout)?;
             wait::check(said.contains(NAME) && said.contains("21 degrees"), || said)
         })?;

@@ -8,8 +8,8 @@
 //! channel       a board's encrypted channel, with calls of any content
 //! clients       programs and libraries that use Consul's HTTP API
 //! devices       devices that are members through gateways, and their MQTT broker
-//! dns           sends a DNS query to an agent
 //! entry_points  passes arbitrary bytes to the core
+//! faults        disturbs the servers of a cluster while a workload runs
 //! hostile       hostile messages, and an attacker that sends them
 //! hosts         machines with addresses of their own
 //! issuer        signs tokens for logins, and publishes its keys
@@ -17,8 +17,6 @@
 //! mesh          services of the mesh, and their proxies
 //! nat           boards behind a router with NAT, a firewall and a bad uplink
 //! pages         runs the commands of the documentation
-//! proxy         a network between servers that can be cut, without privileges
-//! receiver      an HTTP server that takes alerts
 //! released      builds earlier releases from git
 //! scenario      what an agent must do among real ones, whichever program it is
 //! serf          real Serf agents
@@ -39,9 +37,9 @@ pub mod c_device;
 pub mod channel;
 pub mod clients;
 pub mod devices;
-pub mod dns;
 #[cfg(test)]
 mod entry_points;
+pub mod faults;
 pub mod hardware;
 pub mod hostile;
 pub mod hosts;
@@ -50,9 +48,7 @@ pub mod lookups;
 pub mod mesh;
 pub mod nat;
 pub mod pages;
-pub mod proxy;
 pub mod real_receivers;
-pub mod receiver;
 pub mod released;
 pub mod sample;
 pub mod scenario;

@@ -87,5 +87,5 @@ impl RealReceiver {
 }
 
 fn free_address() -> Result<SocketAddr> {
-    Ok(SocketAddr::new(Network::free(1)?.address(1), ports::spare()?))
+    Ok(SocketAddr::new(Network::free()?.address(1), ports::spare()?))
 }

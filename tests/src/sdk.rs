@@ -13,11 +13,11 @@ use tempfile::TempDir;
 use crate::{
     Result,
     c_device::{TIMEOUT, finds_thermo, run},
+    cluster::Cluster,
     http::text,
     pages::{Block, blocks},
     peers::root,
     process::Process,
-    secure_cluster::SecureCluster,
     wait, xtask,
 };
 
@@ -69,14 +69,14 @@ impl Project {
     }
 
     /// Starts `line`, which is a command `lictor device setup` of the page, with more `flags` and with the tools of `board`.
-    /// The `cluster` must be from [`SecureCluster::set_up`].
+    /// The `cluster` must be from [`Cluster::set_up`].
     ///
     /// # Errors
     /// It does not start.
-    pub fn start_setup(&self, cluster: &SecureCluster, line: &str, flags: &[&str], board: &Path) -> Result<Process> {
+    pub fn start_setup(&self, cluster: &Cluster, line: &str, flags: &[&str], board: &Path) -> Result<Process> {
         let words: Vec<&str> = line.split(' ').skip(1).collect();
         let (name, own) = words.split_last().ok_or("the command is empty")?;
-        let mut setup = cluster.command(own)?;
+        let mut setup = cluster.command(own);
         setup.args(flags);
         setup.arg(format!("-timeout={}s", TIMEOUT.as_secs()));
         if line.contains("-wifi=") {
@@ -141,7 +141,7 @@ pub fn esp32_flash(megabytes: u8, partitions: &[Partition]) -> Vec<u8> {
 /// A board that runs the project of a page.
 pub struct Thermo<'a> {
     /// The cluster that it has joined.
-    pub cluster: &'a SecureCluster,
+    pub cluster: &'a Cluster,
     /// Its name.
     pub name: &'a str,
     /// Its address in DNS.
@@ -164,7 +164,7 @@ impl Thermo<'_> {
     /// # Errors
     /// It is not within [`TIMEOUT`].
     pub fn is_in_dns(&self) -> Result<()> {
-        finds_thermo(self.cluster.servers[0].dns, &[self.address])
+        finds_thermo(self.cluster.servers[0].dns(), &[self.address])
     }
 
     /// The watched key turns its check critical, and back.
@@ -174,7 +174,7 @@ impl Thermo<'_> {
     pub fn follows_its_key(&self) -> Result<()> {
         self.cluster.request("PUT", LIMIT, "20")?;
         wait::until("the critical check", TIMEOUT, || self.cluster.shows_check(self.name, "heat", "critical"))?;
-        finds_thermo(self.cluster.servers[0].dns, &[])?;
+        finds_thermo(self.cluster.servers[0].dns(), &[])?;
         self.cluster.request("DELETE", LIMIT, "")?;
         self.is_in_dns()
     }

@@ -12,8 +12,8 @@ use std::{
 use crate::{
     Result,
     cluster::START_TIMEOUT,
+    cluster::{Agent, Cluster},
     http::{list, text},
-    secure_cluster::{SecureCluster, Server},
     subject::Program,
     wait,
 };
@@ -26,7 +26,7 @@ const PROGRESS: usize = 20;
 /// A cluster during its upgrade.
 pub struct Upgrade {
     /// Its commands stay those of the old release until the test replaces its `program`.
-    pub cluster: SecureCluster,
+    pub cluster: Cluster,
     /// The `lictor` of the old release.
     pub old: PathBuf,
     /// Today's `lictor`.
@@ -45,7 +45,7 @@ impl Upgrade {
     ///
     /// # Errors
     /// Today's program cannot be built, or the snapshot fails.
-    pub fn begin(cluster: SecureCluster) -> Result<Self> {
+    pub fn begin(cluster: Cluster) -> Result<Self> {
         let new = path::absolute(Program::Lictor.program()?)?;
         wait::until("a snapshot", START_TIMEOUT, || cluster.manage(&["snapshot", "save", "before-upgrade.snap"]))?;
         let writers = cluster.servers.iter().map(|server| Writer::start(server, &cluster.token)).collect();
@@ -90,10 +90,10 @@ impl Upgrade {
     /// There is no such server, or a running one takes no writes.
     pub fn restart(&mut self, name: &str, program: &Path, missed: usize) -> Result<()> {
         let server = self.cluster.servers.iter_mut().find(|server| server.name == name).ok_or("no such server")?;
-        server.stop()?;
+        server.terminate()?;
         self.writers.iter().filter(|writer| writer.name != name).try_for_each(|writer| writer.writes(missed))?;
         program.clone_into(&mut server.program);
-        server.start()?;
+        server.restart()?;
         self.take_writes()?;
         self.healthy_leader().map(drop)
     }
@@ -102,7 +102,7 @@ impl Upgrade {
     ///
     /// # Errors
     /// That takes longer than [`START_TIMEOUT`] at one of them.
-    pub fn status(&self, program: &Path, code: i32, is_right: impl Fn(&Server, &str) -> bool) -> Result<()> {
+    pub fn status(&self, program: &Path, code: i32, is_right: impl Fn(&Agent, &str) -> bool) -> Result<()> {
         self.cluster.servers.iter().try_for_each(|server| {
             wait::until(&format!("the status at {}", server.name), START_TIMEOUT, || {
                 let mut command = Command::new(program);
@@ -125,7 +125,8 @@ impl Upgrade {
         let written: Vec<String> = self.writers.iter().flat_map(|writer| writer.keys().clone()).collect();
         for server in &self.cluster.servers {
             wait::until(&format!("all acknowledged writes on {}", server.name), START_TIMEOUT, || {
-                let stored = server.request("GET", "/v1/kv/upgrade/?keys&stale", &self.cluster.token, "")?;
+                let stored =
+                    server.http.with_token(&self.cluster.token).request("GET", "/v1/kv/upgrade/?keys&stale", "")?;
                 let stored: BTreeSet<String> = serde_json::from_value(stored)?;
                 let lost: Vec<_> = written.iter().filter(|key| !stored.contains(*key)).collect();
                 wait::check(lost.is_empty(), || format!("missing: {lost:?}"))
@@ -147,7 +148,7 @@ pub fn rest_of_line<'a>(shown: &'a str, prefix: &str) -> &'a str {
 }
 
 impl Writer {
-    fn start(server: &Server, token: &str) -> Self {
+    fn start(server: &Agent, token: &str) -> Self {
         let acknowledged: Arc<Mutex<Vec<String>>> = Arc::default();
         let keys = Arc::downgrade(&acknowledged);
         let prefix = format!("upgrade/{}", server.name);

@@ -36,7 +36,7 @@ const SHOWN: usize = 60;
 
 /// A server and a client whose ACLs deny everything by default.
 fn cluster(kind: Program) -> Result<[Agent; 2]> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let settings = json!({
         // With `debug`, agents log each request, and do not answer from memory what they would answer so otherwise.
         "log_level": "info",

@@ -33,7 +33,7 @@ pub fn run(table: &mut Table, members: u8, span: Duration, rounds: usize) -> Res
 }
 
 fn side_alone(table: &mut Table, side: Program, members: u8, span: Duration, rounds: u8) -> Result<()> {
-    let network = Network::free(members + rounds)?;
+    let network = Network::free()?;
     let settings = |seeds: &[String]| json!({ "log_level": "warn", "retry_join": seeds });
     let seed = [network.address(1).to_string()];
     let start = |host, seeds| {

@@ -14,11 +14,11 @@ use serde_json::json;
 use super::{load::Connection, millis, proc::Usage};
 use crate::{
     Result,
+    cluster::Cluster,
     cluster::SETTLE_TIMEOUT,
     dns::{self, RecordType},
     http::{list, text},
     ports::Network,
-    secure_cluster::SecureCluster,
     wait,
 };
 use board::{Attack, Board};
@@ -80,10 +80,9 @@ struct Calm {
 ///
 /// When the cluster does not come up, a request fails without the board, the board cannot register anything, or a limit is missed.
 pub fn run(span: Duration) -> Result<()> {
-    let port = Network::free(1)?.ports.server;
+    let port = Network::free()?.ports.server;
     let settings = json!({"log_level": "warn", "lictor": {"board_port": port}});
-    let mut cluster = SecureCluster::create(3, &[], &settings)?;
-    cluster.enable_acls()?;
+    let mut cluster = Cluster::secure().servers(3).settings(settings).start()?;
     let ports = (1..=3).map(|host| SocketAddr::new(cluster.network.address(host), port)).collect();
     let board = Arc::new(Board::new(ports, provision(&cluster)?));
     register_others(&cluster)?;
@@ -148,7 +147,7 @@ fn print_table(title: &str, calm: &Calm, with: &Observed) -> bool {
 }
 
 /// Returns the token of a new board.
-fn provision(cluster: &SecureCluster) -> Result<String> {
+fn provision(cluster: &Cluster) -> Result<String> {
     cluster.provision(board::NAME, &[])?;
     let tokens = cluster.get("/v1/acl/tokens")?;
     let own = list(&tokens).iter().find(|token| text(token, "Description").ends_with(board::NAME));
@@ -157,7 +156,7 @@ fn provision(cluster: &SecureCluster) -> Result<String> {
 }
 
 /// Registers ten instances of the board's service and of another one, and waits until all servers have them in DNS.
-fn register_others(cluster: &SecureCluster) -> Result<()> {
+fn register_others(cluster: &Cluster) -> Result<()> {
     for service in ["web", board::SERVICE] {
         for number in 1..=10 {
             let node = json!({
@@ -169,7 +168,7 @@ fn register_others(cluster: &SecureCluster) -> Result<()> {
         }
     }
     let is_known = |server| wait::until("DNS", SETTLE_TIMEOUT, || resolve(server, "thermo.service.consul"));
-    cluster.servers.iter().map(|server| server.dns).try_for_each(is_known)
+    cluster.servers.iter().map(|server| server.dns()).try_for_each(is_known)
 }
 
 fn resolve(server: SocketAddr, name: &str) -> Result<()> {
@@ -177,19 +176,19 @@ fn resolve(server: SocketAddr, name: &str) -> Result<()> {
     wait::check(!answer.records.is_empty(), || format!("{name}: {answer:?}"))
 }
 
-fn memory(cluster: &SecureCluster) -> Vec<Option<f64>> {
-    cluster.servers.iter().map(|server| Some(Usage::of(server.process.id()).ok()?.anonymous)).collect()
+fn memory(cluster: &Cluster) -> Vec<Option<f64>> {
+    cluster.servers.iter().map(|server| Some(Usage::of(server.id()).ok()?.anonymous)).collect()
 }
 
 /// Returns the highest Raft term, if all servers answer. Every election raises it.
-fn term(cluster: &SecureCluster) -> Option<u64> {
+fn term(cluster: &Cluster) -> Option<u64> {
     cluster.servers.iter().try_fold(0, |highest, server| {
-        let own = server.request("GET", "/v1/agent/self", &cluster.token, "").ok()?;
+        let own = server.http.with_token(&cluster.token).request("GET", "/v1/agent/self", "").ok()?;
         Some(text(&own["Stats"]["raft"], "term").parse::<u64>().ok()?.max(highest))
     })
 }
 
-fn observe(cluster: &SecureCluster, span: Duration) -> Observed {
+fn observe(cluster: &Cluster, span: Duration) -> Observed {
     let end = Instant::now() + span;
     thread::scope(|scope| {
         let clients = CLIENTS.map(|(_, request)| scope.spawn(move || ask_until(cluster, request, end)));
@@ -205,14 +204,14 @@ fn observe(cluster: &SecureCluster, span: Duration) -> Observed {
     })
 }
 
-fn ask_until(cluster: &SecureCluster, request: Request, end: Instant) -> Times {
+fn ask_until(cluster: &Cluster, request: Request, end: Instant) -> Times {
     let mut connections = Vec::from_iter(cluster.servers.iter().map(|_| None));
     let mut times = Times::default();
     while Instant::now() < end {
         let at = times.all.len() % connections.len();
         let (server, since) = (&cluster.servers[at], Instant::now());
         let result = match request {
-            Request::Dns(name) => resolve(server.dns, name),
+            Request::Dns(name) => resolve(server.dns(), name),
             Request::Http(method, path) => {
                 // A connection is only used again after a success.
                 let open = connections[at].take().map_or_else(|| Connection::open(server.http.address()), Ok);

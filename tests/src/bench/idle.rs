@@ -31,7 +31,7 @@ const NAMES: [[&str; 5]; 2] = [
 pub fn run(table: &mut Table, span: Duration) -> Result<()> {
     let mut clusters = Vec::new();
     for side in SIDES {
-        let network = ports::Network::free(4)?;
+        let network = ports::Network::free()?;
         let mut agents = Vec::new();
         for host in 1..=4 {
             let role = if host < 4 { Role::Server(3) } else { Role::Client(3) };

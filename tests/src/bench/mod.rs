@@ -105,7 +105,7 @@ fn start_agent(network: Network, host: u8, side: Program, role: Role, settings: 
 ///
 /// When the cluster does not come up.
 fn servers(side: Program, count: u8, settings: &Value) -> Result<Vec<Agent>> {
-    let network = Network::free(count)?;
+    let network = Network::free()?;
     let mut settings = settings.clone();
     settings["log_level"] = "warn".into();
     let start = |host| start_agent(network, host, side, Role::Server(count), &settings);

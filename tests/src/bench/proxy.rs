@@ -79,7 +79,7 @@ impl Pair {
                 Program::Lictor
             }
         };
-        let network = Network::free(3)?;
+        let network = Network::free()?;
         let roles = [(2, Role::Client(1)), (3, Role::Client(1)), (1, Role::Server(1))];
         let start = |(host, role)| super::start_agent(network, host, program, role, &settings);
         let mut agents = roles.into_iter().map(start).collect::<Result<Vec<_>>>()?;

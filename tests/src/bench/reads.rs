@@ -79,7 +79,7 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
 
 /// Starts a server with what is read, and a client.
 fn start(side: Program) -> Result<(Agent, Agent)> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let settings = json!({ "log_level": "warn" });
     let mut server = super::start_agent(network, 1, side, Role::Server(1), &settings)?;
     server.ready()?;

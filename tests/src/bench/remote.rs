@@ -19,10 +19,10 @@ use super::proc::Usage;
 use crate::{
     Result,
     channel::{self, Channel, HEARTBEAT},
+    cluster::Cluster,
     http::{list, text},
     mesh::allow_many_connections,
     ports::Network,
-    secure_cluster::SecureCluster,
     wait,
 };
 
@@ -60,10 +60,9 @@ struct Fleet {
 /// When the cluster does not come up, or not all boards connect.
 pub fn run(boards: usize, span: Duration) -> Result<()> {
     allow_many_connections()?;
-    let port = Network::free(1)?.ports.server;
+    let port = Network::free()?.ports.server;
     let settings = json!({"log_level": "warn", "lictor": {"board_port": port}});
-    let mut cluster = SecureCluster::create(3, &[], &settings)?;
-    cluster.enable_acls()?;
+    let mut cluster = Cluster::secure().servers(3).settings(settings).start()?;
     let [_, empty] = usage(&cluster)?;
     let tokens = provision(&cluster, boards)?;
     let [_, provisioned] = usage(&cluster)?;
@@ -83,7 +82,7 @@ pub fn run(boards: usize, span: Duration) -> Result<()> {
     })
 }
 
-fn measure(cluster: &mut SecureCluster, fleet: &Fleet, boards: usize, span: Duration, before: [f64; 2]) -> Result<()> {
+fn measure(cluster: &mut Cluster, fleet: &Fleet, boards: usize, span: Duration, before: [f64; 2]) -> Result<()> {
     let roll_call = |after: &str| {
         eprintln!("  waiting for {boards} boards after {after}");
         fleet.present.store(0, Relaxed);
@@ -107,15 +106,15 @@ fn measure(cluster: &mut SecureCluster, fleet: &Fleet, boards: usize, span: Dura
 
     // A check that has been critical in between has another index.
     let mut indexes = passing(cluster)?;
-    let mut critical = |cluster: &SecureCluster| -> Result<usize> {
+    let mut critical = |cluster: &Cluster| -> Result<usize> {
         let former = std::mem::replace(&mut indexes, passing(cluster)?);
         Ok(boards - indexes.iter().filter(|(node, index)| former.get(*node) == Some(index)).count())
     };
     let address = cluster.get("/v1/status/leader")?.as_str().unwrap_or_default().parse::<SocketAddr>()?;
     let leader = fleet.servers.iter().position(|server| server.ip() == address.ip()).ok_or("an unknown leader")?;
-    cluster.servers[leader].process.kill()?;
+    cluster.servers[leader].kill()?;
     roll_call("the leader was killed")?;
-    cluster.servers[leader].start()?;
+    cluster.servers[leader].restart()?;
     cluster.ready()?;
     let after_kill = critical(cluster)?;
     cluster.restart()?;
@@ -143,7 +142,7 @@ fn measure(cluster: &mut SecureCluster, fleet: &Fleet, boards: usize, span: Dura
 
 /// Returns the median times of a `find()`: at the first site for a service of all boards, there for one that only this site has,
 /// and without a site for a service of all boards.
-fn find_times(cluster: &SecureCluster, boards: usize) -> Result<[Duration; 3]> {
+fn find_times(cluster: &Cluster, boards: usize) -> Result<[Duration; 3]> {
     for number in 0..SITE_SIZE.min(boards) {
         let instance =
             json!({"Node": format!("board-{number}"), "SkipNodeUpdate": true, "Service": {"Service": "local"}});
@@ -173,14 +172,14 @@ fn find_times(cluster: &SecureCluster, boards: usize) -> Result<[Duration; 3]> {
 }
 
 /// Returns the seconds of CPU time and the bytes of private memory of all servers.
-fn usage(cluster: &SecureCluster) -> Result<[f64; 2]> {
+fn usage(cluster: &Cluster) -> Result<[f64; 2]> {
     cluster.servers.iter().try_fold([0.0; 2], |[cpu, memory], server| {
-        Usage::of(server.process.id()).map(|it| [cpu + it.cpu, memory + it.private * f64::from(1 << 20)])
+        Usage::of(server.id()).map(|it| [cpu + it.cpu, memory + it.private * f64::from(1 << 20)])
     })
 }
 
 /// Waits for `span`, and counts the writes of network coordinates. Those of new servers still change, with or without boards.
-fn coordinate_writes(cluster: &SecureCluster, span: Duration) -> Result<usize> {
+fn coordinate_writes(cluster: &Cluster, span: Duration) -> Result<usize> {
     let index = || cluster.servers[0].http.ask("/v1/coordinate/nodes").map(|answer| answer.index);
     let (since, mut indexes) = (Instant::now(), vec![index()?]);
     while since.elapsed() < span {
@@ -192,18 +191,18 @@ fn coordinate_writes(cluster: &SecureCluster, span: Duration) -> Result<usize> {
     Ok(indexes.len() - 1)
 }
 
-fn last_index(cluster: &SecureCluster) -> Result<u64> {
+fn last_index(cluster: &Cluster) -> Result<u64> {
     Ok(text(&cluster.get("/v1/agent/self")?["Stats"]["raft"], "last_log_index").parse()?)
 }
 
 /// Returns the passing boards, each with the index of its check `serfHealth`.
-fn passing(cluster: &SecureCluster) -> Result<BTreeMap<String, Value>> {
+fn passing(cluster: &Cluster) -> Result<BTreeMap<String, Value>> {
     let checks = cluster.get("/v1/health/state/passing?filter=Type%3D%3Dremote")?;
     Ok(list(&checks).iter().map(|check| (text(check, "Node").to_owned(), check["ModifyIndex"].clone())).collect())
 }
 
 /// Creates what `device provision -cluster` does. Returns the number and token of each board.
-fn provision(cluster: &SecureCluster, boards: usize) -> Result<Vec<(usize, String)>> {
+fn provision(cluster: &Cluster, boards: usize) -> Result<Vec<(usize, String)>> {
     eprintln!("  creating {boards} policies and tokens");
     // This creates the role.
     cluster.provision("first", &[])?;

@@ -20,7 +20,7 @@ use crate::{
 pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     let count = nodes / 5;
     for side in SIDES {
-        let (network, settings) = (Network::free(2)?, json!({ "log_level": "warn" }));
+        let (network, settings) = (Network::free()?, json!({ "log_level": "warn" }));
         let mut server = super::start_agent(network, 1, side, Role::Server(1), &settings)?;
         server.ready()?;
         let mut client = super::start_agent(network, 2, side, Role::Client(1), &settings)?;

@@ -27,7 +27,7 @@ pub fn run(table: &mut Table, rounds: usize) -> Result<()> {
     for round in 0..rounds {
         for turn in 0..SIDES.len() {
             let side = SIDES[(round + turn) % SIDES.len()];
-            let network = ports::Network::free(2)?;
+            let network = ports::Network::free()?;
             let quiet = json!({ "log_level": "warn" });
             let started = Instant::now();
             let server = super::start_agent(network, 1, side, Role::Server(1), &quiet)?;

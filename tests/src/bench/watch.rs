@@ -27,7 +27,7 @@ const QUIET_TIME: Duration = Duration::from_secs(2);
 pub fn run(table: &mut Table, watchers: usize) -> Result<()> {
     for side in SIDES {
         let settings = json!({ "log_level": "warn", "limits": { "http_max_conns_per_client": watchers + 100 } });
-        let mut server = super::start_agent(Network::free(1)?, 1, side, Role::Server(1), &settings)?;
+        let mut server = super::start_agent(Network::free()?, 1, side, Role::Server(1), &settings)?;
         server.ready()?;
         server.http.put("/v1/kv/watched", "before")?;
         let index = server.http.ask("/v1/kv/watched")?.index.ok_or("no index in the answer")?;

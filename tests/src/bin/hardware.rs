@@ -7,8 +7,8 @@ use std::{
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     hardware::{self, RealBoard},
-    secure_cluster::SecureCluster,
 };
 
 const USAGE: &str = "\
@@ -62,7 +62,7 @@ fn run() -> Result<bool> {
     })?;
     let mut board = RealBoard::new(&board, wifi, port)?;
     println!("Starting a server at {address}, and building the firmware.");
-    let report = hardware::run(&mut board, &SecureCluster::start_at(address)?)?;
+    let report = hardware::run(&mut board, &Cluster::secure().address(address).start()?)?;
     println!("\nPlease paste this into an issue, whatever the result:\n\n{report}");
     println!(
         "The board now has firmware for tests, and keys that no longer exist. \"A real board\" in boards/README.md says how to write yours."

@@ -61,7 +61,7 @@ fn watch(subject: Subject) -> Result<()> {
     let argument = |at: usize, usual: u64| arguments.get(at).copied().unwrap_or(usual);
     let (members, minutes, per_cent) = (argument(0, 20) as u8, argument(1, 5), argument(2, 30) as u8);
     loss::set(0)?;
-    let network = Network::free(members)?;
+    let network = Network::free()?;
     let pool = (1..=members).map(|host| Member::start(subject, network, host, None)).collect::<Result<Vec<_>>>()?;
     for member in &pool {
         wait::until("all to see all", SETTLE_TIMEOUT, || {

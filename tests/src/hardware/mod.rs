@@ -11,7 +11,7 @@ use std::{path::Path, time::Instant};
 pub use real::RealBoard;
 pub use report::{Outcome, Report};
 
-use crate::{Result, secure_cluster::SecureCluster};
+use crate::{Result, cluster::Cluster};
 
 /// A board under test, and whoever handles it.
 pub trait Bench {
@@ -25,7 +25,7 @@ pub trait Bench {
     ///
     /// # Errors
     /// The board cannot be written.
-    fn flash(&mut self, cluster: &SecureCluster, firmware: &'static Path, image: &Path) -> Result<Vec<String>>;
+    fn flash(&mut self, cluster: &Cluster, firmware: &'static Path, image: &Path) -> Result<Vec<String>>;
 
     /// The log so far. `None`: it cannot be read.
     fn log(&self) -> Option<String>;
@@ -53,7 +53,7 @@ pub trait Bench {
 ///
 /// # Errors
 /// The firmware or the settings cannot be made. A step that fails is in the report.
-pub fn run(bench: &mut dyn Bench, cluster: &SecureCluster) -> Result<Report> {
+pub fn run(bench: &mut dyn Bench, cluster: &Cluster) -> Result<Report> {
     let mut run = steps::Run::prepare(bench, cluster)?;
     let mut report = Report::new(run.bench.kind(), run.secrets.clone());
     for (number, step) in (1..).zip(&steps::STEPS) {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{Bench, monitor::Monitor};
-use crate::{Result, process::Process, secure_cluster::SecureCluster, wait};
+use crate::{Result, cluster::Cluster, process::Process, wait};
 
 /// For each board: its chip as its tool calls it, whether it has a radio, and how its service is made to fail and to recover.
 const BOARDS: [(&str, &str, bool, [&str; 2]); 5] = [
@@ -108,10 +108,10 @@ impl Bench for RealBoard {
         self.wifi.as_ref().map(|(name, password)| (name.as_str(), password.as_str()))
     }
 
-    fn flash(&mut self, cluster: &SecureCluster, firmware: &'static Path, image: &Path) -> Result<Vec<String>> {
+    fn flash(&mut self, cluster: &Cluster, firmware: &'static Path, image: &Path) -> Result<Vec<String>> {
         let tool = if self.chip.starts_with("esp") { "espflash" } else { "probe-rs" };
         let version = first_line(tool, "--version");
-        let mut flash = cluster.command(&["device", "flash", &format!("-board={}", self.kind)])?;
+        let mut flash = cluster.command(&["device", "flash", &format!("-board={}", self.kind)]);
         flash.arg(format!("-settings={}", image.display())).args(self.port.iter().map(|port| format!("-port={port}")));
         let has_probe = || {
             version.is_some() && ask("Is a debug probe connected? [y/N] ").is_ok_and(|it| it.starts_with(['y', 'Y']))

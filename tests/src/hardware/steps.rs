@@ -13,13 +13,13 @@ use serde_json::json;
 use super::{Bench, Outcome};
 use crate::{
     Result,
+    cluster::Cluster,
     cluster::Status,
     dns::{self, RecordType},
     firmware,
     http::{list, text},
     process::Process,
     releases::{Fault, Owner, spoil},
-    secure_cluster::SecureCluster,
     wait,
 };
 
@@ -79,7 +79,7 @@ pub const STEPS: [Step; 9] = [
 /// What the steps share.
 pub struct Run<'a> {
     pub bench: &'a mut dyn Bench,
-    cluster: &'a SecureCluster,
+    cluster: &'a Cluster,
     owner: Owner,
     firmware: &'static Path,
     /// Lines for the report.
@@ -90,7 +90,7 @@ pub struct Run<'a> {
 
 impl<'a> Run<'a> {
     /// Builds the firmware, and makes the keys and the settings.
-    pub fn prepare(bench: &'a mut dyn Bench, cluster: &'a SecureCluster) -> Result<Self> {
+    pub fn prepare(bench: &'a mut dyn Bench, cluster: &'a Cluster) -> Result<Self> {
         let (firmware, owner) = (firmware::built(bench.kind(), &["--faulty"]), Owner::new()?);
         let mut run = Run { bench, cluster, owner, firmware, facts: Vec::new(), secrets: vec![cluster.token.clone()] };
         run.provision(&[])?;
@@ -148,13 +148,13 @@ impl<'a> Run<'a> {
 
     fn is_in_dns(&self, is_found: bool) -> Result<()> {
         wait::until(if is_found { "an answer of DNS" } else { "the service to vanish from DNS" }, TIMEOUT, || {
-            let answer = dns::ask(self.cluster.servers[0].dns, "thermo.service.consul", RecordType::A)?;
+            let answer = dns::ask(self.cluster.servers[0].dns(), "thermo.service.consul", RecordType::A)?;
             wait::check(answer.records.is_empty() != is_found, || format!("{answer:?}"))
         })
     }
 
     fn spawn(&self, args: &[&str]) -> Result<Process> {
-        let mut command = self.cluster.command(args)?;
+        let mut command = self.cluster.command(args);
         command.env("CONSUL_HTTP_TOKEN", &self.cluster.token);
         let log = tempfile::NamedTempFile::new_in(self.cluster.path(""))?.keep()?.1;
         Process::start(args[1], command, &log)

@@ -68,7 +68,7 @@ impl Drop for Reader {
 
 /// Restarts an agent with ACLs and this default policy.
 fn again(agent: &mut Agent, default_policy: &str) -> Result<()> {
-    let file = agent.data("../agent.json");
+    let file = agent.path("zz-test.json");
     let mut config: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
     config["acl"] = json!({
         "enabled": true, "default_policy": default_policy, "enable_token_persistence": true, "tokens": { "master": ROOT },
@@ -93,7 +93,7 @@ pub(super) fn token(agent: &Agent, name: &str, rules: &str) -> Result<String> {
 /// # Errors
 /// When something is not as expected. The message says what.
 pub fn come_without_downtime(kind: Program) -> Result<()> {
-    let network = Network::free(4)?;
+    let network = Network::free()?;
     // The test limits the time without a leader.
     let stays = json!({"leave_on_terminate": false, "performance": {"raft_multiplier": 1}});
     let mut agents =
@@ -145,7 +145,7 @@ pub fn come_without_downtime(kind: Program) -> Result<()> {
 /// # Errors
 /// When something is not as expected. The message says what.
 pub fn know_all_machines() -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let folder = tempfile::tempdir()?;
     // Any free port will do, because no device reports here. That of HTTP is free for UDP.
     let port = network.ports.http;
@@ -197,7 +197,7 @@ pub fn know_all_machines() -> Result<()> {
 /// # Errors
 /// When something is not as expected. The message says what.
 pub fn guard_a_new_cluster(kind: Program) -> Result<()> {
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let acls = json!({"acl": {"enabled": true, "default_policy": "deny", "enable_token_persistence": true}});
     let agents =
         (1..=3).map(|host| Agent::start(network, host, kind, Role::Server(3), &acls)).collect::<Result<Vec<_>>>()?;

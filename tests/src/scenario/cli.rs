@@ -28,7 +28,7 @@ use crate::{
 ///
 /// When something is not as expected. The message says what.
 pub fn works_through_a_leaders_death(kind: Program) -> Result<()> {
-    let network = Network::free(4)?;
+    let network = Network::free()?;
     let settings = json!({ "encrypt": KEY });
     let mut servers = Vec::new();
     for host in 1..=3 {
@@ -244,7 +244,7 @@ impl Cli<'_> {
 ///
 /// When something is written again and again.
 pub fn idle_servers_write_nothing(kind: Program, span: Duration) -> Result<()> {
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let mut servers = Vec::new();
     for host in 1..=3 {
         servers.push(Agent::start(network, host, kind, Role::Server(3), &json!({}))?);

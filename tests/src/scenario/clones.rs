@@ -20,7 +20,7 @@ const ID: &str = "11111111-2222-3333-4444-555555555555";
 ///
 /// When something is not as expected. The message says what.
 pub fn are_told_apart() -> Result<()> {
-    let network = Network::free(6)?;
+    let network = Network::free()?;
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({}))?;
     let witnesses = [
         Agent::start(network, 2, Program::Consul, Role::Client(1), &json!({}))?,
@@ -39,7 +39,7 @@ pub fn are_told_apart() -> Result<()> {
     let (one, two) = (network.address(4).to_string(), network.address(5).to_string());
     // Check what an operator sees: the output of `members`, and the log.
     let tells = |agent: &Agent, parts: &[&str]| {
-        let (shown, log) = (agent.command("members", &[])?, agent.log());
+        let (shown, log) = (agent.cli().run("members")?, agent.log());
         let told = |text: &str| text.lines().any(|line| parts.iter().all(|part| line.contains(part)));
         wait::check(told(&shown) && told(&log), || format!("{} does not tell {parts:?}, but {shown}", agent.name))
     };

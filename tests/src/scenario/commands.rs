@@ -22,7 +22,7 @@ use crate::{
 ///
 /// When a command does not do what it should. The message says which one.
 pub fn work(program: Program, kind: Program) -> Result<()> {
-    let network = Network::free(1)?;
+    let network = Network::free()?;
     // When a server of Consul 1.8.7 leaves, it waits for `leave_drain_time` before it ends. The default is 5 s.
     let performance = json!({ "raft_multiplier": 1, "leave_drain_time": "100ms" });
     let settings = json!({ "disable_remote_exec": false, "performance": performance });
@@ -57,7 +57,7 @@ pub fn work(program: Program, kind: Program) -> Result<()> {
 ///
 /// When a command fails. The message says which one.
 pub fn work_in_the_default_namespace(program: Program) -> Result<()> {
-    let mut agent = Agent::start(Network::free(1)?, 1, Program::Lictor, Role::Server(1), &json!({}))?;
+    let mut agent = Agent::start(Network::free()?, 1, Program::Lictor, Role::Server(1), &json!({}))?;
     agent.ready()?;
     let folder = tempfile::tempdir()?;
     let cli = Cli { program, agent: &agent, folder: folder.path() };
@@ -91,7 +91,7 @@ pub fn work_in_the_default_namespace(program: Program) -> Result<()> {
 ///
 /// When something still runs. The message says what.
 pub fn lost_lock_ends_all(program: Program, kind: Program) -> Result<()> {
-    let network = Network::free(1)?;
+    let network = Network::free()?;
     let mut agent = Agent::start(network, 1, kind, Role::Server(1), &json!({}))?;
     agent.ready()?;
     let folder = tempfile::tempdir()?;

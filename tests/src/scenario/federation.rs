@@ -29,7 +29,7 @@ struct Site {
 /// Starts servers of one kind, and a client of the other kind. The first server joins the WAN pool at the address
 /// `wan`, if there is one.
 fn site(datacenter: &'static str, kind: Program, count: u8, wan: Option<String>) -> Result<Site> {
-    let network = Network::free(count + 1)?;
+    let network = Network::free()?;
     let settings = |wan: Option<&String>| {
         json!({
             "datacenter": datacenter,
@@ -92,7 +92,7 @@ fn sees_wan(agent: &Agent, wanted: &[(String, Status)]) -> Result<()> {
 ///
 /// When it continues, or ends for another reason.
 pub fn gives_up(kind: Program) -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     // Nobody listens there.
     let nobody = network.address(2).to_string();
     let lan = json!({ "retry_join": [nobody], "retry_max": 1, "retry_interval": "1s" });

@@ -42,7 +42,7 @@ struct Fleet {
 impl Fleet {
     fn start(boards: u8, clients: u8) -> Result<Self> {
         let agents = SERVERS + clients;
-        let network = Network::free(agents + boards)?;
+        let network = Network::free()?;
         let start = |role| move |host| Agent::start(network, host, Program::Consul, role, &json!({ "encrypt": KEY }));
         let mut servers = (1..=SERVERS).map(start(Role::Server(SERVERS))).collect::<Result<Vec<_>>>()?;
         servers.iter_mut().try_for_each(Agent::ready)?;

@@ -103,7 +103,7 @@ pub fn a_cut_off_leader_obeys_max_stale() -> Result<()> {
 pub fn a_wrong_clock_leaves_no_wrong_times() -> Result<()> {
     const YEAR_MS: i64 = 365 * 86_400_000;
     let own = Own { clock: Some(Clock::new()?), ..Own::default() };
-    let mut server = Agent::start_by(own, Network::free(1)?, 1, Lictor, Role::Server(1), &json!({}))?;
+    let mut server = Agent::start_by(own, Network::free()?, 1, Lictor, Role::Server(1), &json!({}))?;
     server.ready()?;
     let written = |ahead: i64| -> Result<String> {
         server.set_clock(ahead)?;
@@ -117,8 +117,9 @@ pub fn a_wrong_clock_leaves_no_wrong_times() -> Result<()> {
 
 /// Starts three servers, and clients as the further hosts, in a network that can be cut.
 fn behind_proxy(hosts: u8, more: &Value) -> Result<(Vec<Agent>, Proxy)> {
-    let network = Network::free(hosts)?;
-    let (proxy, ports) = (Proxy::start(network, hosts)?, network.ports);
+    let network = Network::free()?;
+    let (proxy, ports) = (Proxy::new(network), network.ports);
+    (1..=hosts).try_for_each(|host| proxy.add(host))?;
     let mut agents = Vec::new();
     for host in 1..=hosts {
         let mut settings = more.clone();

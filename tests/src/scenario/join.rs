@@ -28,7 +28,7 @@ struct Trio {
 
 impl Trio {
     fn start(kind: Program, settings: &Value) -> Result<Self> {
-        let network = Network::free(3)?;
+        let network = Network::free()?;
         let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), settings)?;
         let mut client = Agent::start(network, 2, Program::Consul, Role::Client(1), settings)?;
         let mut subject = Agent::start(network, 3, kind, Role::Client(1), settings)?;
@@ -223,7 +223,7 @@ fn health_index(server: &Agent, node: &str) -> Result<u64> {
 ///
 /// When something is not as expected. The message says what.
 pub fn finds_back(kind: Program, rejoin: bool) -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({}))?;
     let settings = json!({ "retry_join": [], "rejoin_after_leave": rejoin });
     let mut subject = Agent::start(network, 2, kind, Role::Client(1), &settings)?;

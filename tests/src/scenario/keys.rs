@@ -23,7 +23,7 @@ const NEW: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 ///
 /// When something is not as expected. The message says what.
 pub fn rotates(kind: Program, teller: Program) -> Result<()> {
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let settings = json!({ "encrypt": KEY });
     let mut server = Agent::start(network, 1, kind, Role::Server(1), &settings)?;
     let real = Agent::start(network, 2, Program::Consul, Role::Client(1), &settings)?;

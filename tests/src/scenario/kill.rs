@@ -50,7 +50,7 @@ struct Bounds {
 pub fn server_is_killed(kind: Program, kills: u32, seed: u64) -> Result<()> {
     // Take snapshots so often that some kills interrupt one.
     let settings = json!({ "raft_snapshot_threshold": 100, "raft_trailing_logs": 20 });
-    let mut server = Agent::start(Network::free(1)?, 1, kind, Role::Server(1), &settings)?;
+    let mut server = Agent::start(Network::free()?, 1, kind, Role::Server(1), &settings)?;
     let mut rng = Rng::from_seed(&seed_bytes(seed, 0));
     let mut known = BTreeMap::new();
     for kill in 1..=kills {

@@ -23,11 +23,9 @@ use serde_json::{Value, json};
 
 use crate::{
     Result,
-    clock::Clock,
-    cluster::{Agent, Own, Role, START_TIMEOUT},
+    cluster::{Cluster, START_TIMEOUT},
+    faults::{self, Fault, Step, Workload},
     http::{self, Client, list, text},
-    ports::Network,
-    proxy::Proxy,
     sim::model::seed_bytes,
     subject::Program,
     wait,
@@ -69,179 +67,111 @@ pub struct Summary {
 ///
 /// When a history is not linearizable, or when the cluster does not come back.
 pub fn histories(kind: Program, rounds: u32, seed: u64) -> Result<Summary> {
-    let mut cluster = Cluster::start(kind)?;
+    let settings = json!({
+        // Take snapshots so often that some are sent to servers that were away.
+        "raft_snapshot_threshold": 200,
+        "raft_trailing_logs": 50,
+        // The pauses and partitions must outlast an election timeout.
+        "performance": { "raft_multiplier": 1 },
+    });
+    let mut cluster = Cluster::plain().program(kind).servers(SERVERS).settings(settings).cuttable().clocks().start()?;
+    cluster.put("/v1/catalog/register", &json!({ "Node": NODE, "Address": "127.0.0.1" }))?;
     let mut rng = Rng::from_seed(&seed_bytes(seed, 0));
     let mut summary = Summary::default();
     for round in 1..=rounds {
-        let trouble = Trouble::draw(&mut rng);
-        cluster
-            .round(round, seed, &trouble, &mut summary)
-            .map_err(|error| format!("seed {seed}, round {round} of {rounds}, {trouble:?}: {error}"))?;
+        let step = draw_step(&mut rng);
+        let clock = draw_clock(&mut rng);
+        let book = Book::new(round);
+        let played = Round { cluster: &mut cluster, book: &book, clock }.play(&step, round, seed);
+        let checked = played.and_then(|()| check(&cluster, book, &mut summary));
+        checked
+            .map_err(|error| format!("seed {seed}, round {round} of {rounds}, {step:?}, clock {clock:?}: {error}"))?;
     }
     Ok(summary)
 }
 
-/// The fault of a round.
-#[derive(Clone, Copy, Debug)]
-struct Trouble {
-    what: What,
-    /// Whether it concerns the leader. If not, it concerns `host`.
-    to_leader: bool,
-    host: usize,
-    time: Duration,
-    /// The clock of one server is changed as well.
+/// Draws the fault of a round. It mostly hits the leader.
+fn draw_step(rng: &mut Rng) -> Step {
+    let fault = match rng.below(9) {
+        0 => Fault::None,
+        1 | 2 => Fault::Kill,
+        3..=5 => Fault::Pause,
+        6 | 7 => Fault::CutOff,
+        _ => Fault::Mute,
+    };
+    let victim = if rng.below(4) > 0 { 0 } else { rng.below(usize::from(SERVERS)) };
+    let length = Duration::from_millis(rng.below(MAX_FAULT.as_millis() as usize) as u64);
+    Step { length, ..Step::new(fault, victim..victim + 1) }
+}
+
+/// In every other round, one server also gets a wrong clock, which it keeps. Returns its position and the milliseconds.
+fn draw_clock(rng: &mut Rng) -> Option<(usize, i64)> {
+    let ahead = rng.below(2 * DAY) as i64 - DAY as i64;
+    (rng.below(2) == 0).then_some((rng.below(usize::from(SERVERS)), ahead))
+}
+
+/// The clients work without a fault, then with it, and then without it again.
+struct Round<'a> {
+    cluster: &'a mut Cluster,
+    book: &'a Book,
     clock: Option<(usize, i64)>,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum What {
-    Nothing,
-    Kill,
-    Pause,
-    /// The server and the others cannot reach each other.
-    Isolate,
-    /// The server receives everything, but the others receive nothing from it.
-    Mute,
-}
-
-impl Trouble {
-    fn draw(rng: &mut Rng) -> Self {
-        let what = match rng.below(9) {
-            0 => What::Nothing,
-            1 | 2 => What::Kill,
-            3..=5 => What::Pause,
-            6 | 7 => What::Isolate,
-            _ => What::Mute,
-        };
-        let ahead = rng.below(2 * DAY) as i64 - DAY as i64;
-        Trouble {
-            what,
-            to_leader: rng.below(4) > 0,
-            host: rng.below(usize::from(SERVERS)),
-            time: Duration::from_millis(rng.below(MAX_FAULT.as_millis() as usize) as u64),
-            clock: (rng.below(2) == 0).then_some((rng.below(usize::from(SERVERS)), ahead)),
-        }
-    }
-}
-
-struct Cluster {
-    servers: Vec<Agent>,
-    proxy: Proxy,
-}
-
-impl Cluster {
-    fn start(kind: Program) -> Result<Self> {
-        let network = Network::free(SERVERS)?;
-        let proxy = Proxy::start(network, SERVERS)?;
-        let mut servers = Vec::new();
-        for host in 1..=SERVERS {
-            let settings = json!({
-                "advertise_addr": proxy.address(host).to_string(),
-                "retry_join": (1..=SERVERS).map(|n| proxy.address(n).to_string()).collect::<Vec<_>>(),
-                "ports": {
-                    "http": network.ports.http, "dns": network.ports.dns, "server": network.ports.server,
-                    "serf_lan": network.ports.serf_lan, "serf_wan": -1,
-                },
-                // Take snapshots so often that some are sent to servers that were away.
-                "raft_snapshot_threshold": 200,
-                "raft_trailing_logs": 50,
-                // The pauses and partitions must outlast an election timeout.
-                "performance": { "raft_multiplier": 1 },
-            });
-            let own = Own { clock: Some(Clock::new()?), ..Own::default() };
-            servers.push(Agent::start_by(own, network, host, kind, Role::Server(SERVERS), &settings)?);
-        }
-        for server in &mut servers {
-            server.ready()?;
-        }
-        let node = json!({ "Node": NODE, "Address": "127.0.0.1" });
-        servers[0].http.put("/v1/catalog/register", &node.to_string())?;
-        Ok(Cluster { servers, proxy })
-    }
-
-    fn round(&mut self, round: u32, seed: u64, trouble: &Trouble, summary: &mut Summary) -> Result<()> {
-        let book = Book::new(round);
-        let clients: Vec<Client> = self
-            .servers
-            .iter()
-            .map(|server| {
-                Client::with_limit(
-                    (server.network.address(server.host), server.network.ports.http).into(),
-                    CALL_TIMEOUT,
-                )
-            })
-            .collect();
+impl Round<'_> {
+    fn play(&mut self, step: &Step, round: u32, seed: u64) -> Result<()> {
+        let servers = self.cluster.servers.iter().map(|server| Client::with_limit(server.http.address(), CALL_TIMEOUT));
+        let clients: Vec<Client> = servers.collect();
         let stop = AtomicBool::new(false);
         thread::scope(|scope| {
             for client in 0..CLIENTS {
-                let (book, servers, stop) = (&book, &clients, &stop);
+                let (book, servers, stop) = (self.book, &clients, &stop);
                 let rng = Rng::from_seed(&seed_bytes(seed, u64::from(round) << 8 | client as u64));
                 scope.spawn(move || {
                     User { number: client as u64, rng, servers, book, session: None, seen: HashMap::new() }.run(stop)
                 });
             }
-            let result = self.disturb(trouble, &book);
+            let result = faults::play(self, std::slice::from_ref(step));
             stop.store(true, Ordering::Relaxed);
             result
-        })?;
-        for server in &self.servers {
-            for key in 0..KEYS {
-                let call = book.begin(key, CLIENTS as u64, Op::Get);
-                let answer = server.http.ask(&format!("{}?consistent", book.path(key)))?;
-                book.answer(call, Answer::Found(book.row(&answer)?));
-            }
-        }
-        let keys = book.histories.into_inner().unwrap_or_else(PoisonError::into_inner);
-        for (key, calls) in keys.iter().enumerate() {
-            let calls: Vec<Call> = calls.iter().flatten().copied().collect();
-            agent_linear::check(&calls).map_err(|violation| format!("key {key}: {violation}"))?;
-            let answered = calls.iter().filter(|call| call.answer.is_some()).count();
-            summary.histories += 1;
-            summary.answered += answered;
-            summary.lost += calls.len() - answered;
-        }
-        Ok(())
-    }
-
-    /// Lets the clients work without a fault, then with it, and then without it again.
-    fn disturb(&mut self, trouble: &Trouble, book: &Book) -> Result<()> {
-        book.more(CALM)?;
-        if let Some((host, ahead)) = trouble.clock {
-            self.servers[host].set_clock(ahead)?;
-        }
-        let victim = if trouble.to_leader { self.leader()? } else { trouble.host };
-        let host = self.servers[victim].host;
-        match trouble.what {
-            What::Nothing => {}
-            What::Kill => self.servers[victim].kill()?,
-            What::Pause => self.servers[victim].pause()?,
-            What::Isolate => self.proxy.part(&[host]),
-            What::Mute => self.proxy.mute(host),
-        }
-        // The seed decides how long the fault lasts. This does not wait for a condition.
-        thread::sleep(trouble.time);
-        self.proxy.heal();
-        match trouble.what {
-            What::Kill => self.servers[victim].restart()?,
-            What::Pause => self.servers[victim].resume()?,
-            _ => {}
-        }
-        book.more(CALM)?;
-        self.servers.iter_mut().try_for_each(Agent::ready)
-    }
-
-    /// The position of the leader, as the first server sees it.
-    fn leader(&self) -> Result<usize> {
-        wait::until("a leader", START_TIMEOUT, || {
-            let named = self.servers[0].http.get("/v1/status/leader")?;
-            let named = named.as_str().unwrap_or_default();
-            let is_it = |server: &&Agent| {
-                named == format!("{}:{}", self.proxy.address(server.host), server.network.ports.server)
-            };
-            let found = self.servers.iter().find(is_it).map(|server| usize::from(server.host) - 1);
-            found.ok_or_else(|| format!("{named:?} leads").into())
         })
     }
+}
+
+impl Workload for Round<'_> {
+    fn cluster(&mut self) -> &mut Cluster {
+        self.cluster
+    }
+
+    fn before(&mut self, _: usize, _: &Step) -> Result<()> {
+        self.book.more(CALM)?;
+        self.clock.map_or(Ok(()), |(at, ahead)| self.cluster.servers[at].set_clock(ahead))
+    }
+
+    fn after(&mut self, _: &Step) -> Result<()> {
+        self.book.more(CALM)?;
+        self.cluster.ready()
+    }
+}
+
+/// Reads every key at every server once more, and checks the histories of a round.
+fn check(cluster: &Cluster, book: Book, summary: &mut Summary) -> Result<()> {
+    for server in &cluster.servers {
+        for key in 0..KEYS {
+            let call = book.begin(key, CLIENTS as u64, Op::Get);
+            let answer = server.http.ask(&format!("{}?consistent", book.path(key)))?;
+            book.answer(call, Answer::Found(book.row(&answer)?));
+        }
+    }
+    let keys = book.histories.into_inner().unwrap_or_else(PoisonError::into_inner);
+    for (key, calls) in keys.iter().enumerate() {
+        let calls: Vec<Call> = calls.iter().flatten().copied().collect();
+        agent_linear::check(&calls).map_err(|violation| format!("key {key}: {violation}"))?;
+        let answered = calls.iter().filter(|call| call.answer.is_some()).count();
+        summary.histories += 1;
+        summary.answered += answered;
+        summary.lost += calls.len() - answered;
+    }
+    Ok(())
 }
 
 /// The calls of all clients, and their answers.
@@ -446,25 +376,17 @@ fn end(answer: Result<http::Answer>) -> End {
 pub fn paused_leader(kind: Program) -> Result<()> {
     /// Number of requests that arrive during the pause.
     const ASKED: usize = 30;
-    let network = Network::free(SERVERS)?;
-    let mut servers = Vec::new();
-    for host in 1..=SERVERS {
-        servers.push(Agent::start(network, host, kind, Role::Server(SERVERS), &json!({}))?);
-    }
-    for server in &mut servers {
-        server.ready()?;
-    }
-    let leader = super::rpc::leader(&servers)?;
-    let mut paused = servers.remove(leader);
+    let mut cluster = Cluster::plain().program(kind).servers(SERVERS).start()?;
+    let mut paused = cluster.servers.remove(cluster.leader()?);
     paused.http.put("/v1/kv/value", "old")?;
     // This read ensures that the leader has a lease when it is paused.
     let before = paused.http.ask("/v1/kv/value?raw")?;
     wait::check(before.body == "old", || format!("{before:?}"))?;
     paused.pause()?;
-    wait::until("a write by another leader", START_TIMEOUT, || servers[0].http.put("/v1/kv/value", "new").map(drop))?;
+    wait::until("a write by another leader", START_TIMEOUT, || cluster.server().http.put("/v1/kv/value", "new"))?;
     let asked = (0..ASKED)
         .map(|_| {
-            let mut stream = TcpStream::connect((network.address(paused.host), network.ports.http))?;
+            let mut stream = TcpStream::connect(paused.http.address())?;
             stream.write_all(b"GET /v1/kv/value?raw HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")?;
             stream.set_read_timeout(Some(START_TIMEOUT))?;
             Ok(stream)

@@ -23,7 +23,7 @@ struct World {
 
 impl World {
     fn start(kind: Program) -> Result<Self> {
-        let network = Network::free(2)?;
+        let network = Network::free()?;
         let acl = json!({"acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": ROOT}}});
         let mut world = World { network, server: Agent::start(network, 1, kind, Role::Server(1), &acl)? };
         world.ready()?;

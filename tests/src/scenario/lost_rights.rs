@@ -42,7 +42,7 @@ fn has_check(server: &Agent, id: &str, status: &str) -> Result<()> {
 /// # Errors
 /// When something is not as expected. The message says what.
 pub fn end_soon(kind: Program) -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let acl = json!({"enabled": true, "default_policy": "deny", "tokens": {"master": ROOT, "agent": ROOT}});
     let server = Agent::start(network, 1, kind, Role::Server(1), &json!({ "acl": acl }))?;
     let of_node = wait::until("the first token", SETTLE_TIMEOUT, || {

@@ -248,7 +248,7 @@ impl Member {
             Runs::Serf(serf) => {
                 serf.call(&[&["query", "-format=json", "-timeout=1s"], filters, &["hello"]].concat())?
             }
-            Runs::Lictor(agent) => agent.command("query", &[&["-format=json"], filters, &["hello"]].concat())?,
+            Runs::Lictor(agent) => agent.cli().run(&[&["query", "-format=json"], filters, &["hello"]].concat())?,
             _ => return Err(format!("{} asks nobody in particular", self.name).into()),
         };
         let answer: Value = serde_json::from_str(&answer)?;
@@ -263,7 +263,7 @@ impl Member {
     pub fn change_keys(&self, operation: &str, key: &str) -> Result<()> {
         match &self.runs {
             Runs::Serf(serf) => serf.call(&["keys", &format!("-{operation}={key}")]).map(drop),
-            Runs::Lictor(agent) => agent.command("keyring", &[&format!("-{operation}={key}")]).map(drop),
+            Runs::Lictor(agent) => agent.cli().run(&["keyring", &format!("-{operation}={key}")]).map(drop),
             _ => Err(format!("{} starts no rotation", self.name).into()),
         }
     }
@@ -276,7 +276,7 @@ impl Member {
     pub fn keys(&self) -> Result<BTreeMap<String, usize>> {
         let rows = match &self.runs {
             Runs::Serf(serf) => serf.call(&["keys", "-list"])?,
-            Runs::Lictor(agent) => agent.command("keyring", &["-list"])?,
+            Runs::Lictor(agent) => agent.cli().run("keyring -list")?,
             _ => return Err(format!("{} starts no rotation", self.name).into()),
         };
         // The form is `KEY [3/3]`, with other text around it.
@@ -296,7 +296,7 @@ impl Member {
         let prune = if prune { &["-prune"][..] } else { &[] };
         match &self.runs {
             Runs::Serf(serf) => serf.call(&[&["force-leave"], prune, &[name]].concat()).map(drop),
-            Runs::Lictor(agent) => agent.command("force-leave", &[prune, &[name]].concat()).map(drop),
+            Runs::Lictor(agent) => agent.cli().run(&[&["force-leave"], prune, &[name]].concat()).map(drop),
             _ => Err(format!("{} forces nobody", self.name).into()),
         }
     }

@@ -89,7 +89,7 @@ fn of_lictors_client(case: &Value, first_leaf: &Value) -> Option<(u64, Value)> {
 /// # Errors
 /// The cases whose answers differ.
 pub fn match_the_recording(servers: Program, clients: Program) -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let mut server = Agent::start(network, 1, servers, Role::Server(1), &json!({"connect": {"enabled": true}}))?;
     server.ready()?;
     // A client that syncs during the first reconciliation of Consul's leader can lose its node's fields (rpc.md §8).
@@ -210,7 +210,7 @@ fn steady(value: &Value) -> Value {
 /// # Errors
 /// The requests and tokens whose answers differ.
 pub fn match_the_rights(servers: Program, clients: Program) -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let acl = |tokens: Value| json!({"enabled": true, "default_policy": "deny", "tokens": tokens});
     let settings = json!({"connect": {"enabled": true}, "acl": acl(json!({"master": ROOT, "agent": ROOT}))});
     let mut server = Agent::start(network, 1, servers, Role::Server(1), &settings)?;

@@ -20,7 +20,7 @@ const ROOTS: &str = "/v1/connect/ca/roots";
 const CONFIGURATION: &str = "/v1/connect/ca/configuration";
 
 fn server(kind: Program, settings: &Value) -> Result<Agent> {
-    let mut server = Agent::start(Network::free(1)?, 1, kind, Role::Server(1), settings)?;
+    let mut server = Agent::start(Network::free()?, 1, kind, Role::Server(1), settings)?;
     server.ready()?;
     super::mesh_answers::signs(&server, "")?;
     Ok(server)
@@ -163,7 +163,7 @@ fn files_with(folder: &Path, secret: &[u8]) -> Result<Vec<u32>> {
 /// # Errors
 /// What differs.
 pub fn waits_for_all_servers() -> Result<()> {
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let meshed = json!({"connect": {"enabled": true, "ca_config": {"leaf_cert_ttl": "24h"}}});
     // It stands for an election much later than the others, so that one of those leads.
     let behind = json!({"performance": {"raft_multiplier": 10}});

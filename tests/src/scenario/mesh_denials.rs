@@ -104,7 +104,7 @@ struct World {
 
 impl World {
     fn start() -> Result<Self> {
-        let network = Network::free(4)?;
+        let network = Network::free()?;
         let settings = |host: u8| {
             json!({
                 "connect": {"enabled": true, "test_ca_leaf_root_change_spread": "1s"},

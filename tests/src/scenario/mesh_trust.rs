@@ -184,7 +184,7 @@ fn active_root(agent: &Agent) -> Result<String> {
 fn server(own: Own, more: &Value) -> Result<Agent> {
     let mut settings = more.clone();
     settings["connect"]["enabled"] = true.into();
-    let mut server = Agent::start_by(own, Network::free(2)?, 1, Lictor, Role::Server(1), &settings)?;
+    let mut server = Agent::start_by(own, Network::free()?, 1, Lictor, Role::Server(1), &settings)?;
     server.ready().map(|()| server)
 }
 

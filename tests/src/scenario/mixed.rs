@@ -63,7 +63,7 @@ impl Pool {
     /// When something is not as expected. The message says what.
     pub fn start(crowd: Crowd) -> Result<Self> {
         let kinds = [crowd.old, crowd.new, crowd.ours, crowd.boards];
-        let network = Network::free(kinds.iter().sum())?;
+        let network = Network::free()?;
         let subjects =
             Subject::ALL.into_iter().zip(kinds).flat_map(|(subject, count)| (0..count).map(move |_| subject));
         let start = Instant::now();

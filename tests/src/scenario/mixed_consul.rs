@@ -54,7 +54,7 @@ impl Cluster {
     /// When something is not as expected. The message says what.
     pub fn start() -> Result<Self> {
         let count = SERVERS + CLIENTS + OURS;
-        let network = Network::free(count + BOARDS)?;
+        let network = Network::free()?;
         let settings = json!({ "encrypt": KEY });
         let (mut agents, start) = (Vec::new(), Instant::now());
         for host in 1..=count {
@@ -112,7 +112,7 @@ impl Cluster {
         let speakers = [0, SERVERS.into(), usize::from(SERVERS + CLIENTS)].map(|at: usize| &self.agents[at]);
         for speaker in speakers {
             let event = format!("from-{}", speaker.name);
-            speaker.command("event", &[&format!("-name={event}"), "payload"])?;
+            speaker.cli().run(&["event", &format!("-name={event}"), "payload"])?;
             for agent in &self.agents {
                 wait::until(&event, AGREEMENT_TIMEOUT, || {
                     let events = agent.http.get(&format!("/v1/event/list?name={event}"))?;
@@ -189,9 +189,9 @@ impl Cluster {
         // Each kind forces out a member of the other kind. One of ours also forces out the board, which comes back
         // after that.
         let forced = [self.agents[real].name.clone(), self.agents[ours].name.clone()];
-        self.agents[ours + 2].command("force-leave", &[&forced[0]])?;
-        self.agents[real + 2].command("force-leave", &[&forced[1]])?;
-        self.agents[ours + 2].command("force-leave", &[&first])?;
+        self.agents[ours + 2].cli().run(&["force-leave", &forced[0]])?;
+        self.agents[real + 2].cli().run(&["force-leave", &forced[1]])?;
+        self.agents[ours + 2].cli().run(&["force-leave", &first])?;
         for name in forced.iter().chain([&first]) {
             self.expected.insert(name.clone(), "left".into());
         }

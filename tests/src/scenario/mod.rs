@@ -33,8 +33,4 @@ pub mod sidecars;
 pub mod snapshot;
 pub mod tls;
 
-/// A gossip key for the scenarios that encrypt, 16 bytes in base64.
-pub const KEY: &str = "ICEiIyQlJicoKSorLC0uLw==";
-
-/// The same key as bytes, for boards.
-pub const KEY_BYTES: [u8; 16] = [32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47];
+pub use crate::cluster::{KEY, KEY_BYTES};

@@ -24,7 +24,7 @@ use crate::{
 ///
 /// When something is not as expected. The message says what.
 pub fn joins(subject: Subject, encrypted: bool, leaves: bool) -> Result<()> {
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let key = encrypted.then_some(KEY);
     let old = Serf::start(network, 1, "serf", key)?;
     let new = Serf::start(network, 2, "serf-0.10", key)?;
@@ -72,7 +72,7 @@ pub fn joins(subject: Subject, encrypted: bool, leaves: bool) -> Result<()> {
 /// When something is not as expected. The message says what.
 pub fn hands_events_on(subject: Subject) -> Result<()> {
     const EVENT: &str = "consul:event:deploy";
-    let network = Network::free(5)?;
+    let network = Network::free()?;
     let mut sender = Serf::start(network, 1, "serf", None)?;
     let member = Member::start(subject, network, 3, None)?;
     wait::until("the subject in the pool", SETTLE_TIMEOUT, || sender.sees(&member.name, "alive").map(drop))?;
@@ -98,7 +98,7 @@ pub fn hands_events_on(subject: Subject) -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn heeds_filters() -> Result<()> {
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let real = Member::start(Subject::NewSerf, network, 1, None)?;
     let ours = Member::start(Subject::Lictor, network, 3, None)?;
     wait::until("the subject in the pool", SETTLE_TIMEOUT, || real.sees(&ours.name, "alive"))?;
@@ -129,7 +129,7 @@ pub fn heeds_filters() -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn is_kept_apart_by_its_label() -> Result<()> {
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let plain = Serf::start(network, 1, "serf-0.10", None)?;
     let start = |host, seeds: &[u8]| {
         let seeds: Vec<String> =
@@ -162,7 +162,7 @@ const TRIES: usize = 10;
 ///
 /// When something is not as expected. The message says what.
 pub fn relays_and_coalesces() -> Result<()> {
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let real = Serf::start(network, 1, "serf", Some(KEY))?;
     let (asker, helper) = (
         Member::start(Subject::Lictor, network, 2, Some(KEY))?,

@@ -9,11 +9,10 @@ use serde_json::json;
 
 use crate::{
     Result,
+    cluster::Cluster,
     cluster::SETTLE_TIMEOUT,
     http::{list, text},
-    ports,
-    secure_cluster::SecureCluster,
-    wait,
+    ports, wait,
 };
 
 /// One server, which is also a gateway, goes through the life of its boards.
@@ -24,7 +23,11 @@ pub fn follows_the_manual() -> Result<()> {
     let port = ports::spare()?;
     let devices = json!({ "address": "127.0.0.1", "port": port });
     let flags = ["-datacenter=Barn", "-gateway=server-1"];
-    let mut cluster = SecureCluster::create(1, &flags, &json!({ "lictor": { "devices": devices } }))?;
+    let mut cluster = Cluster::secure()
+        .flags(&flags)
+        .settings(json!({ "lictor": { "devices": devices } }))
+        .before_acl_enable()
+        .start()?;
     cluster.ready()?;
     refuses(cluster.provision("oven", &[]), "acl enable")?;
     cluster.enable_acls()?;
@@ -42,7 +45,7 @@ pub fn follows_the_manual() -> Result<()> {
     refuses(cluster.provision("late", &[]), "No server offers the encrypted channel")
 }
 
-fn a_device_reports(cluster: &SecureCluster, port: u16) -> Result<()> {
+fn a_device_reports(cluster: &Cluster, port: u16) -> Result<()> {
     cluster.manage(&["device", "add", "-service=door:80", "-out=door.key", "door-1"])?;
     wait::until("the device's service", SETTLE_TIMEOUT, || {
         cluster.run(&["device", "report", "-key-file=door.key", &format!("-gateway=127.0.0.1:{port}"), "door-1"])?;
@@ -53,7 +56,7 @@ fn a_device_reports(cluster: &SecureCluster, port: u16) -> Result<()> {
     says(cluster.run(&["device", "remove", "-cluster=cluster", "door-1"]), "Removed device: door-1")
 }
 
-fn a_board_gets_its_settings(cluster: &SecureCluster) -> Result<()> {
+fn a_board_gets_its_settings(cluster: &Cluster) -> Result<()> {
     let key = cluster.run(&["keygen"])?.trim().to_owned();
     let old = fs::read_to_string(cluster.path("cluster/gossip-key"))?;
     for change in [format!("-install={key}"), format!("-use={key}"), format!("-remove={}", old.trim())] {
@@ -99,7 +102,7 @@ fn a_board_gets_its_settings(cluster: &SecureCluster) -> Result<()> {
     Ok(())
 }
 
-fn a_name_has_one_token(cluster: &SecureCluster) -> Result<()> {
+fn a_name_has_one_token(cluster: &Cluster) -> Result<()> {
     let first = token(&fs::read(cluster.path("oven.img"))?)?;
     wait::check(token(&cluster.provision("oven", &[])?)? == first, || "a repeated command made a new token".into())?;
     fs::remove_file(cluster.path("oven.img"))?;
@@ -117,7 +120,7 @@ fn a_name_has_one_token(cluster: &SecureCluster) -> Result<()> {
     wait::check(!is_valid(cluster, &first)? && is_valid(cluster, &second)?, || "the token was not replaced".into())
 }
 
-fn a_failure_leaves_nothing(cluster: &SecureCluster) -> Result<()> {
+fn a_failure_leaves_nothing(cluster: &Cluster) -> Result<()> {
     let counts = || -> Result<[usize; 2]> {
         Ok([list(&cluster.get("/v1/acl/tokens")?).len(), list(&cluster.get("/v1/acl/policies")?).len()])
     };
@@ -137,7 +140,7 @@ fn a_failure_leaves_nothing(cluster: &SecureCluster) -> Result<()> {
     wait::check(counts()? == before.map(|count| count + 3), || "each board needs one token and one policy".into())
 }
 
-fn an_existing_token_gets_the_role(cluster: &SecureCluster) -> Result<()> {
+fn an_existing_token_gets_the_role(cluster: &Cluster) -> Result<()> {
     let old = json!({ "NodeIdentities": [{ "NodeName": "old", "Datacenter": "barn" }] });
     let old = cluster.request("PUT", "/v1/acl/token", &old.to_string())?;
     let (accessor, secret) = (text(&old, "AccessorID"), text(&old, "SecretID"));
@@ -150,7 +153,7 @@ fn an_existing_token_gets_the_role(cluster: &SecureCluster) -> Result<()> {
     wait::check(has_role && new["NodeIdentities"] == old["NodeIdentities"], || new["Roles"].to_string())
 }
 
-fn a_board_is_removed(cluster: &SecureCluster) -> Result<()> {
+fn a_board_is_removed(cluster: &Cluster) -> Result<()> {
     let remove = |name: &str| cluster.run(&["device", "remove", "-cluster=cluster", name]);
     let secret = token(&fs::read(cluster.path("boards/north.img"))?)?;
     let node = json!({ "Node": "north", "Address": "127.0.0.9", "NodeMeta": { "board": "test" } });
@@ -163,7 +166,7 @@ fn a_board_is_removed(cluster: &SecureCluster) -> Result<()> {
     cluster.provision("north", &[]).map(drop)
 }
 
-fn deleted_rights_are_restored(cluster: &SecureCluster) -> Result<()> {
+fn deleted_rights_are_restored(cluster: &Cluster) -> Result<()> {
     refuses(cluster.provision("hot", &["-keep-token"]), "there is no token to keep")?;
     let secret = token(&cluster.provision("hot", &[])?)?;
     let lose = |kind: &str, name: &str| cluster.manage(&["acl", kind, "delete", &format!("-name={name}")]);
@@ -178,7 +181,7 @@ fn deleted_rights_are_restored(cluster: &SecureCluster) -> Result<()> {
     says(cluster.run(&["device", "remove", "-cluster=cluster", "hot"]), "and deleted its token")
 }
 
-fn a_board_keeps_its_site(cluster: &SecureCluster) -> Result<()> {
+fn a_board_keeps_its_site(cluster: &Cluster) -> Result<()> {
     let has = |flags: &[&str], site: &[&str]| has_sites(cluster, &cluster.provision("pump", flags)?, site);
     refuses(cluster.provision("pump", &["-site="]), "one DNS label")?;
     refuses(cluster.provision("pump", &["-site=acme", "-node-meta=site:other"]), "but the board's site is acme")?;
@@ -212,7 +215,7 @@ fn a_board_keeps_its_site(cluster: &SecureCluster) -> Result<()> {
     has_sites(cluster, &shipped, &[])
 }
 
-fn a_table_has_sites(cluster: &SecureCluster) -> Result<()> {
+fn a_table_has_sites(cluster: &Cluster) -> Result<()> {
     let each = |table: &str| {
         fs::write(cluster.path("sites.csv"), table)?;
         cluster.run(&["device", "provision", "-cluster=cluster", "-remote", "-each=sites.csv", "-out=sites"])
@@ -228,8 +231,8 @@ fn a_table_has_sites(cluster: &SecureCluster) -> Result<()> {
 }
 
 /// Checks the sites to which the token in an image is bound.
-fn has_sites(cluster: &SecureCluster, image: &[u8], wanted: &[&str]) -> Result<()> {
-    let own = cluster.servers[0].request("GET", "/v1/acl/token/self", &token(image)?, "")?;
+fn has_sites(cluster: &Cluster, image: &[u8], wanted: &[&str]) -> Result<()> {
+    let own = cluster.servers[0].http.with_token(&token(image)?).request("GET", "/v1/acl/token/self", "")?;
     let roles = list(&own["Roles"]).iter().map(|role| text(role, "Name"));
     let sites: Vec<&str> = roles.filter_map(|role| role.strip_prefix("lictor-site-")).collect();
     wait::check(sites == wanted, || format!("the token has the sites {sites:?}, not {wanted:?}"))
@@ -239,7 +242,7 @@ fn token(image: &[u8]) -> Result<String> {
     Ok(Settings::decode(image)?.token.to_owned())
 }
 
-fn is_valid(cluster: &SecureCluster, secret: &str) -> Result<bool> {
+fn is_valid(cluster: &Cluster, secret: &str) -> Result<bool> {
     Ok(cluster.servers[0].http.send("GET", "/v1/acl/token/self", secret, "")?.status() == 200)
 }
 

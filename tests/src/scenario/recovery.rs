@@ -33,7 +33,7 @@ pub enum Way {
 ///
 /// When something is not as expected. The message says what.
 pub fn one_of_three_is_left(way: Way) -> Result<()> {
-    let network = Network::free(4)?;
+    let network = Network::free()?;
     // The state is in a snapshot and in the log that follows it.
     let settings = json!({ "raft_snapshot_threshold": 40, "raft_trailing_logs": 10 });
     let mut servers = Vec::new();
@@ -118,7 +118,7 @@ pub fn one_of_three_is_left(way: Way) -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn bad_files_are_refused() -> Result<()> {
-    let mut server = Agent::start(Network::free(1)?, 1, Program::Lictor, Role::Server(1), &json!({}))?;
+    let mut server = Agent::start(Network::free()?, 1, Program::Lictor, Role::Server(1), &json!({}))?;
     server.ready()?;
     server.http.put("/v1/kv/kept/0", "x")?;
     let peers = server.data("raft/peers.json");
@@ -132,7 +132,7 @@ pub fn bad_files_are_refused() -> Result<()> {
         fs::write(&peers, content)?;
         server.restart()?;
         wait::until("the refusal", SETTLE_TIMEOUT, || {
-            let ended = server.check_ended()?;
+            let ended = server.check_running().is_err();
             wait::check(ended && server.log().contains(what), || format!("{content}: {}", server.log()))
         })?;
         wait::check(peers.exists(), || format!("{content}: the file is gone"))?;
@@ -146,7 +146,7 @@ pub fn bad_files_are_refused() -> Result<()> {
     fs::write(&foreign, "")?;
     server.restart()?;
     wait::until("the refusal", SETTLE_TIMEOUT, || {
-        let refused = server.check_ended()? && server.log().contains("raft.db is a Consul server's");
+        let refused = server.check_running().is_err() && server.log().contains("raft.db is a Consul server's");
         wait::check(refused, || server.log())
     })?;
     fs::remove_dir_all(&own)?;

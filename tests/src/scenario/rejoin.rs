@@ -32,7 +32,7 @@ const WARNING: &str = "joining reached nobody but this agent itself";
 /// When something is not as expected. The message says what.
 pub fn warns_of_itself() -> Result<()> {
     for setting in ["retry_join", "start_join"] {
-        let network = Network::free(1)?;
+        let network = Network::free()?;
         let own = format!("{}:{}", network.address(1), network.ports.serf_lan);
         let mut settings = json!({ "retry_join": [] });
         settings[setting] = json!([own]);
@@ -49,7 +49,7 @@ pub fn warns_of_itself() -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn reconnects() -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let settings = json!({ "lictor": { "serf_only": true }, "retry_join": [] });
     let agent = Agent::start(network, 1, Program::Lictor, Role::Client(1), &settings)?;
     let mut serf = Serf::start(network, 2, "serf", None)?;
@@ -80,7 +80,7 @@ const BOARD: u8 = 6;
 ///
 /// When something is not as expected. The message says what.
 pub fn servers_are_others() -> Result<()> {
-    let network = Network::free(4)?;
+    let network = Network::free()?;
     let seed = format!("{SERVERS}:{}", network.ports.serf_lan);
     let name = Name::new(SERVERS, network.address(1))?;
     let mut first = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({}))?;

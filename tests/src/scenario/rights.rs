@@ -204,7 +204,7 @@ impl Asker {
                 "tokens": {"master": ROOT, "agent": ROOT, "agent_master": RECOVERY},
             },
         });
-        let mut agent = Agent::start(Network::free(1)?, 1, kind, Role::Server(1), &settings)?;
+        let mut agent = Agent::start(Network::free()?, 1, kind, Role::Server(1), &settings)?;
         agent.ready()?;
         wait::until("the first token", SETTLE_TIMEOUT, || agent.http.get(&format!("/v1/acl/policies?token={ROOT}")))?;
         let (tokens, objects) = (HashMap::new(), HashMap::new());

@@ -39,7 +39,7 @@ pub(super) fn servers(kind: Program, network: Network) -> Result<Vec<Agent>> {
 ///
 /// When something is not as expected. The message says what.
 pub fn client_is_served(kind: Program) -> Result<()> {
-    let network = Network::free(4)?;
+    let network = Network::free()?;
     let servers = servers(kind, network)?;
     let mut client = Agent::start(network, 4, Program::Consul, Role::Client(3), &json!({ "encrypt": KEY }))?;
     client.ready()?;
@@ -86,7 +86,7 @@ pub fn client_is_served(kind: Program) -> Result<()> {
 /// When something is not as expected. The message says what.
 pub fn leader_dies(kind: Program) -> Result<()> {
     const WRITES_AFTER: usize = 50;
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let mut servers = servers(kind, network)?;
     let leader = leader(&servers)?;
     let survivor = (leader + 1) % 3;

@@ -32,7 +32,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(7);
 ///
 /// When something is not as expected. The message says what.
 pub fn leader_stops(kind: Program) -> Result<()> {
-    let network = Network::free(4)?;
+    let network = Network::free()?;
     let settings = json!({"performance": {"raft_multiplier": MULTIPLIER}});
     let mut servers = Vec::new();
     for host in 1..=3 {
@@ -71,7 +71,7 @@ pub fn leader_stops(kind: Program) -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn last_server_leaves(kind: Program) -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let start = |host| Agent::start(network, host, kind, Role::Server(2), &json!({"leave_on_terminate": true}));
     let (mut failing, mut leaving) = (start(1)?, start(2)?);
     failing.ready()?;
@@ -96,11 +96,11 @@ pub fn last_server_leaves(kind: Program) -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn leave_costs_the_majority(kind: Program) -> Result<()> {
-    let mut servers = super::rpc::servers(kind, Network::free(3)?)?;
+    let mut servers = super::rpc::servers(kind, Network::free()?)?;
     let survivor = servers.remove(super::rpc::leader(&servers)?);
     let (mut failing, mut leaving) = (servers.remove(0), servers.remove(0));
     failing.kill()?;
-    leaving.command("leave", &[])?;
+    leaving.cli().run("leave")?;
     leaving.ended()?;
     wait::check(leaving.log().contains("start those that have failed"), || leaving.log())?;
     failing.restart()?;
@@ -114,7 +114,7 @@ pub fn leave_costs_the_majority(kind: Program) -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn leave_is_interrupted(kind: Program) -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let start = |host| Agent::start(network, host, kind, Role::Server(2), &json!({}));
     let (mut failing, mut leaving) = (start(1)?, start(2)?);
     failing.ready()?;
@@ -125,7 +125,7 @@ pub fn leave_is_interrupted(kind: Program) -> Result<()> {
     let rpc = SocketAddr::new(leaving.gossip().ip(), network.ports.server);
     wait::check(!confirms_leave(rpc)?, || "it confirms a leave that has not begun".to_owned())?;
     let answer = std::thread::scope(|scope| -> Result<_> {
-        let command = scope.spawn(|| leaving.command("leave", &[]).map_err(|error| error.to_string()));
+        let command = scope.spawn(|| leaving.cli().run("leave").map_err(|error| error.to_string()));
         wait::until("the start of the leave", SETTLE_TIMEOUT, || {
             wait::check(confirms_leave(rpc)?, || "it does not confirm its leave".to_owned())
         })?;
@@ -164,7 +164,7 @@ fn confirms_leave(rpc: SocketAddr) -> Result<bool> {
 ///
 /// When something is not as expected. The message says what.
 pub fn clusters_stay_apart(kind: Program) -> Result<()> {
-    let network = Network::free(5)?;
+    let network = Network::free()?;
     let join = json!({"retry_join": [network.address(1).to_string()]});
     let start = |host, size| Agent::start(network, host, kind, Role::Server(size), &join);
     let mut servers = (1..=3).map(|host| start(host, 3)).collect::<Result<Vec<_>>>()?;
@@ -205,7 +205,7 @@ pub fn clusters_stay_apart(kind: Program) -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn server_becomes_client(kind: Program) -> Result<()> {
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let start = |host| Agent::start(network, host, kind, Role::Server(3), &json!({}));
     let mut servers = (1..=3).map(start).collect::<Result<Vec<_>>>()?;
     servers.iter_mut().try_for_each(Agent::ready)?;
@@ -230,7 +230,7 @@ pub fn server_becomes_client(kind: Program) -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn client_moves_from_consul(kind: Program) -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let mut server = Agent::start(network, 1, kind, Role::Server(1), &json!({}))?;
     server.ready()?;
     let mut client = Agent::start(network, 2, Program::Consul, Role::Client(1), &json!({}))?;
@@ -260,7 +260,7 @@ pub fn client_moves_from_consul(kind: Program) -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn failed_servers_are_succeeded(kind: Program) -> Result<()> {
-    let network = Network::free(6)?;
+    let network = Network::free()?;
     let waits = json!({ "bootstrap_expect": 0, "retry_join": [] });
     let waiting = Agent::start(network, 6, kind, Role::Server(3), &waits)?;
     let mut servers = Vec::new();
@@ -363,7 +363,7 @@ pub fn definitions_follow_the_files(kind: Program) -> Result<()> {
         ],
         "checks": [{"id": "spare", "name": "spare", "ttl": "600s", "status": "passing"}],
     });
-    let mut server = Agent::start(Network::free(1)?, 1, kind, Role::Server(1), &definitions)?;
+    let mut server = Agent::start(Network::free()?, 1, kind, Role::Server(1), &definitions)?;
     server.ready()?;
     let alias = |status: &str| {
         wait::until("the alias check", SETTLE_TIMEOUT, || {
@@ -376,7 +376,7 @@ pub fn definitions_follow_the_files(kind: Program) -> Result<()> {
     alias("critical")?;
 
     server.http.put("/v1/agent/service/register", r#"{"Name": "by-hand"}"#)?;
-    let file = server.data("../agent.json");
+    let file = server.path("zz-test.json");
     let mut config: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
     config["services"][0]["name"] = "db".into();
     config["checks"] = json!([]);
@@ -423,7 +423,7 @@ pub fn descriptors_run_out(kind: Program) -> Result<()> {
     /// Connections that are accepted, and those that are not.
     const ACCEPTED: u64 = 5;
     const OPEN: usize = 30;
-    let mut server = Agent::start(Network::free(1)?, 1, kind, Role::Server(1), &json!({}))?;
+    let mut server = Agent::start(Network::free()?, 1, kind, Role::Server(1), &json!({}))?;
     server.ready()?;
     let id = i32::try_from(server.id())?;
     let used = std::fs::read_dir(format!("/proc/{id}/fd"))?.count() as u64;

@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 
 use crate::{
     Result,
+    cluster::Cluster,
     cluster::{Agent, Role, SETTLE_TIMEOUT},
     http::text,
     ports::Network,
     scenario::KEY,
-    secure_cluster::SecureCluster,
     subject::Program,
     wait::{self, check},
 };
@@ -20,38 +20,38 @@ use crate::{
 /// # Errors
 /// A command does something else than the manual says.
 pub fn a_secure_cluster_grows() -> Result<()> {
-    let mut cluster = SecureCluster::create(1, &["-datacenter=home"], &json!({}))?;
+    let mut cluster = Cluster::secure().flags(&["-datacenter=home"]).before_acl_enable().start()?;
     cluster.ready()?;
     let network = cluster.network;
     let servers = [1, 2, 3].map(|host| format!("-server={}", network.address(host)));
     let [first, second, third] = servers.each_ref().map(String::as_str);
     cluster.run(&["cluster", "create", "-dir=twin", "-datacenter=home", first])?;
     for (folder, why) in [("-dir=nowhere", "denies by default already"), ("-dir=twin", "belongs to another cluster")] {
-        has(&failure(&mut cluster.command(&["acl", "enable", folder])?)?, why)?;
+        has(&failure(&mut cluster.command(&["acl", "enable", folder]))?, why)?;
     }
     // The bootstrap is still unused.
     cluster.enable_acls()?;
     let elsewhere = ["acl", "enable", "-dir=nowhere", "-token-file=cluster/management-token"];
-    has(&failure(&mut cluster.command(&elsewhere)?)?, "Nothing was changed")?;
+    has(&failure(&mut cluster.command(&elsewhere))?, "Nothing was changed")?;
     check(!cluster.path("nowhere").exists(), || "the folder was written".into())?;
 
     let old = fs::read_to_string(cluster.path("cluster/gossip-key"))?;
     for (action, key) in [("install", KEY), ("use", KEY), ("remove", old.trim())] {
         cluster.manage(&["keyring", &format!("-{action}={key}")])?;
     }
-    has(&failure(&mut cluster.command(&["cluster", "create", "-bootstrap", second])?)?, "a second cluster")?;
+    has(&failure(&mut cluster.command(&["cluster", "create", "-bootstrap", second]))?, "a second cluster")?;
     cluster.run(&["cluster", "create", first, second, third])?;
     for name in ["server-1", "server-3"] {
         let config = fs::read_to_string(cluster.path(&format!("cluster/{name}/agent.hcl")))?;
         [KEY, "\"home\"", "bootstrap_expect = 3"].into_iter().try_for_each(|part| has(&config, part))?;
     }
 
-    cluster.servers[0].stop()?;
+    cluster.servers[0].terminate()?;
     fs::remove_dir_all(cluster.path("cluster/server-1/data"))?;
-    cluster.servers[0].start()?;
+    cluster.servers[0].restart()?;
     let (second, third) = (network.address(2), network.address(3));
     let missing = format!("1 of 3 expected servers found: server-1. Missing: server-2 ({second}), server-3 ({third})");
-    wait::until("the missing servers", SETTLE_TIMEOUT, || has(&failure(&mut cluster.command(&["status"])?)?, &missing))
+    wait::until("the missing servers", SETTLE_TIMEOUT, || has(&failure(&mut cluster.command(&["status"]))?, &missing))
 }
 
 /// Requests without a token, each with the line that step 3 has for it.
@@ -86,7 +86,7 @@ pub fn acls_refuse_only_what_was_listed() -> Result<()> {
         "services": [{"name": "web"}],
         "watches": [{"type": "key", "key": "app/upstreams", "args": ["true"]}],
     });
-    let mut server = Agent::start(Network::free(1)?, 1, Program::Lictor, Role::Server(1), &settings)?;
+    let mut server = Agent::start(Network::free()?, 1, Program::Lictor, Role::Server(1), &settings)?;
     server.ready()?;
     wait::until("the service", SETTLE_TIMEOUT, || server.shows_service(&server.name, "web"))?;
     has(&step(&server, here.path())?, "Step 1 of 3")?;
@@ -95,7 +95,7 @@ pub fn acls_refuse_only_what_was_listed() -> Result<()> {
     has(&failure(&mut enable(&server, elsewhere.path())?)?, "was started with the directory")?;
 
     has(&step(&server, here.path())?, "Step 2 of 3")?;
-    server.command("reload", &[])?;
+    server.cli().run("reload")?;
     wait::until("the default token", SETTLE_TIMEOUT, || {
         has(text(&server.http.get("/v1/acl/token/self")?, "Description"), "programs without a token")
     })?;

@@ -16,7 +16,7 @@ use crate::{
 ///
 /// When something is not as expected. The message says what.
 pub fn reach_the_catalog(server: Program, client: Program) -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let mut server = Agent::start(network, 1, server, Role::Server(1), &json!({}))?;
     server.ready()?;
     let mut client = Agent::start(network, 2, client, Role::Client(1), &json!({}))?;

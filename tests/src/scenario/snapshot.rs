@@ -17,7 +17,7 @@ const KEYS: usize = 40;
 const VALUE: usize = 60_000;
 
 fn servers(kind: Program, count: u8) -> Result<Vec<Agent>> {
-    let network = Network::free(count)?;
+    let network = Network::free()?;
     let mut servers = Vec::new();
     for host in 1..=count {
         servers.push(Agent::start(network, host, kind, Role::Server(count), &json!({"connect": {"enabled": false}}))?);

@@ -69,9 +69,10 @@ fn with(mut first: Value, more: &Value) -> Value {
 /// Starts a server and a client whose connections go through a recorder. Returns whether it recorded the written value.
 fn written_and_heard(server: Program, client: Program, is_secret: bool) -> Result<bool> {
     let certificates = Certificates::new()?;
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let Ports { http, dns, server: rpc, serf_lan, serf_wan } = network.ports;
-    let proxy = Proxy::start(network, 2)?;
+    let proxy = Proxy::new(network);
+    (1..=2).try_for_each(|host| proxy.add(host))?;
     proxy.record();
     let settings = |host: u8, own: &str| {
         let common = json!({ "advertise_addr": proxy.address(host).to_string(), "encrypt": KEY });
@@ -161,7 +162,7 @@ pub fn all_is_secret(server: Program, client: Program) -> Result<()> {
 /// The expectation that was not met.
 pub fn clients_get_certificates(server: Program, client: Program) -> Result<()> {
     let certificates = Certificates::new()?;
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let own = json!({
         "encrypt": KEY, "verify_incoming": true, "verify_server_hostname": true, "auto_encrypt": { "allow_tls": true },
         "connect": { "enabled": true },
@@ -204,7 +205,7 @@ pub fn one_certificate_is_enough(server: Program, client: Program) -> Result<()>
         "ca_file": file, "cert_file": file, "key_file": file, "verify_incoming": true, "verify_outgoing": true,
         "verify_server_hostname": true,
     });
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let mut server = Agent::start(network, 1, server, Role::Server(1), &settings)?;
     server.ready()?;
     let mut client = Agent::start(network, 2, client, Role::Client(1), &settings)?;
@@ -229,7 +230,7 @@ fn is_served(server: &Agent, client: &Agent, value: &str) -> Result<()> {
 /// The expectation that was not met.
 pub fn a_running_cluster_changes_over(kind: Program) -> Result<()> {
     let certificates = Certificates::new()?;
-    let network = Network::free(5)?;
+    let network = Network::free()?;
     let mut agents = Vec::new();
     for host in 1..=4 {
         let role = if host == 4 { Role::Client(3) } else { Role::Server(3) };

@@ -1,15 +1,15 @@
 //! What the test breaks and repairs, and in which order.
 
-use std::fs;
+use std::{fs, ops::Range};
 
+use agent_embedded::provision::Settings;
 use serde_json::{Value, json};
 
-use super::{LAMPS, OUTLETS, RACK, SERVERS, Site};
+use super::{BOARDS, LAMPS, OUTLETS, RACK, Site};
 use crate::{
     Result,
     devices::{Kind, Thing},
     ether::Conditions,
-    http::text,
     mesh::Echo,
     wait,
 };
@@ -85,11 +85,27 @@ pub enum Step {
     Repair(Fault),
 }
 
+impl Step {
+    pub(super) fn fault(self) -> Fault {
+        let (Step::Break(fault) | Step::Repair(fault)) = self;
+        fault
+    }
+}
+
 impl Fault {
+    /// The servers that the driver kills for it, counted from the leader.
+    pub(super) fn killed_servers(self) -> Option<Range<usize>> {
+        match self {
+            LeaderDown => Some(0..1),
+            NoQuorum => Some(0..2),
+            _ => None,
+        }
+    }
+
     /// The parts that it changes, or that must work to cause and repair it. Faults that share one do not overlap.
     fn parts(self) -> Vec<&'static str> {
         match self {
-            BoardOff(at) | BoardCut(at) | BoardHot(at) | BoardToken(at) => vec![super::BOARDS[at]],
+            BoardOff(at) | BoardCut(at) | BoardHot(at) | BoardToken(at) => vec![BOARDS[at]],
             LampOff(at) => vec![LAMPS[at]],
             BrokerDown => LAMPS.into(),
             DoorSilent => vec!["door"],
@@ -132,23 +148,25 @@ pub fn plan(seed: u64, count: usize) -> Vec<Step> {
 }
 
 impl Site {
-    /// Takes a step without waiting for its consequences. Only [`Site::take`] updates the truth.
+    /// Takes a step without waiting for its consequences. Only [`Site::play`] updates the truth.
     ///
     /// # Errors
     /// A command or a request fails.
     pub fn apply(&mut self, step: Step) -> Result<()> {
-        let (Step::Break(fault) | Step::Repair(fault)) = step;
+        let fault = step.fault();
         let breaks = step == Step::Break(fault);
         match (fault, breaks) {
-            (BoardOff(at), true) => self.boards[at].board.power_off(),
-            (BoardOff(at), false) => self.boards[at].board.power_on(),
-            (BoardCut(at), cut) => self.switch.set(self.boards[at].port, Conditions { cut, ..Conditions::default() }),
-            (BoardHot(at), _) => self.boards[at].board.set_sensor(if breaks { 452 } else { 215 }),
+            (BoardOff(at), true) => self.boards[at].power_off(),
+            (BoardOff(at), false) => self.boards[at].power_on(),
+            (BoardCut(at), cut) => self
+                .cluster
+                .router()
+                .set_cable(self.boards[at].number(), Conditions { cut, ..Conditions::default() })?,
+            (BoardHot(at), _) => self.boards[at].set_sensor(if breaks { 452 } else { 215 }),
             (BoardToken(at), _) => {
-                let mut token = self.server().http.send("GET", "/v1/acl/token/self", &self.boards[at].token, "")?;
-                let mut token: Value = serde_json::from_str(&token.body_mut().read_to_string()?)?;
-                token["Roles"] = if breaks { json!([]) } else { json!([{"Name": "lictor-board"}]) };
-                self.request("PUT", &format!("/v1/acl/token/{}", text(&token, "AccessorID")), &token.to_string())?;
+                let image = fs::read(self.cluster.path(&format!("{}.img", BOARDS[at])))?;
+                self.cluster
+                    .set_roles(Settings::decode(&image)?.token, if breaks { &[] } else { &["lictor-board"] })?;
             }
             (LampOff(at), true) => self.lamps[at].take().ok_or("it is off")?.stop(),
             (LampOff(at), false) => self.lamps[at] = Some(Thing::start(Kind::Lamp, LAMPS[at], self.broker.address())),
@@ -159,7 +177,7 @@ impl Site {
             (ShopDown, true) => self.shop = None,
             (ShopDown, false) => self.shop = Some(Echo::at(self.addresses[0])?),
             (ShopToken, true) => {
-                self.command(self.server(), &["acl", "token", "delete", "-id", &self.shop_token])?;
+                self.cluster.manage(&["acl", "token", "delete", "-id", &self.shop_token])?;
                 self.shop = None;
             }
             (ShopToken, false) => {
@@ -167,7 +185,7 @@ impl Site {
                 self.shop_token = self.define("shop")?;
             }
             (ShopMaintenance, _) => {
-                self.command(self.client(), &["maint", if breaks { "-enable" } else { "-disable" }, "-service=shop"])?;
+                self.client().cli().run(&["maint", if breaks { "-enable" } else { "-disable" }, "-service=shop"])?;
             }
             (BadService | BadSyntax, _) => self.edit_file(fault, breaks)?,
             (RackDown, _) => {
@@ -175,24 +193,11 @@ impl Site {
                 let check = |n| json!({"CheckID": format!("o{n}"), "Name": format!("outlet {n}"), "Status": status, "Output": output});
                 let rack =
                     json!({"Node": RACK, "Address": "10.0.0.1", "Checks": (0..OUTLETS).map(check).collect::<Value>()});
-                self.request("PUT", "/v1/catalog/register", &rack.to_string())?;
+                self.cluster.put("/v1/catalog/register", &rack)?;
             }
-            (ClientDown, true) => self.cluster.clients[0].process.kill()?,
-            (ClientDown, false) => self.cluster.clients[0].start()?,
-            (LeaderDown | NoQuorum, true) => {
-                let address = self.request("GET", "/v1/status/leader", "")?;
-                let is_leader = |at: &usize| {
-                    let network = self.cluster.network;
-                    address == format!("{}:{}", network.address(*at as u8 + 1), network.ports.server)
-                };
-                let leader = (0..SERVERS.len()).find(is_leader).ok_or("there is no leader")?;
-                self.killed =
-                    (leader..).take(if fault == NoQuorum { 2 } else { 1 }).map(|at| at % SERVERS.len()).collect();
-                self.killed.iter().try_for_each(|at| self.cluster.servers[*at].process.kill())?;
-            }
-            (LeaderDown | NoQuorum, false) => {
-                std::mem::take(&mut self.killed).into_iter().try_for_each(|at| self.cluster.servers[at].start())?;
-            }
+            (ClientDown, true) => self.cluster.clients[0].kill()?,
+            (ClientDown, false) => self.cluster.clients[0].restart()?,
+            (LeaderDown | NoQuorum, _) => return Err("only the driver kills servers".into()),
         }
         Ok(())
     }
@@ -207,9 +212,9 @@ impl Site {
         };
         let file = agent.path("typo.hcl");
         if breaks { fs::write(file, content) } else { fs::remove_file(file) }?;
-        let (code, _, errors) = self.run(agent, &["reload"])?;
-        wait::check(code == i32::from(breaks) && errors.contains("typo.hcl") == breaks, || {
-            format!("reload: {code}, {errors}")
+        let reload = agent.cli().outcome("reload")?;
+        wait::check(reload.code == i32::from(breaks) && reload.err.contains("typo.hcl") == breaks, || {
+            format!("{reload:?}")
         })
     }
 }

@@ -114,8 +114,7 @@ impl Site {
     pub fn check_history(&self) -> Result<()> {
         let compare = |gap: &str, since: u64| {
             wait::until("the history", TIMEOUT, || {
-                let shown = self.command(self.client(), &["history", "-format=json", "-limit=5000"])?;
-                let shown: Value = serde_json::from_str(&shown)?;
+                let shown = self.client().cli().json("history -format=json -limit=5000")?;
                 let entries = list(&shown["Entries"]);
                 let is_gap = |it: &Value| text(it, "Cause").contains(gap) && it["End"].as_u64() > Some(since);
                 wait::check(entries.iter().any(is_gap), || format!("no entry says {gap:?}"))?;
@@ -124,13 +123,10 @@ impl Site {
         };
         compare("", 0)?;
         let since = now();
-        wait::until("another leader", TIMEOUT, || {
-            self.command(self.server(), &["operator", "raft", "transfer-leader"])
-        })?;
+        wait::until("another leader", TIMEOUT, || self.cluster.manage("operator raft transfer-leader"))?;
         compare("no leader", since)?;
-        let file = self.cluster.path("history.snap").display().to_string();
-        self.command(self.server(), &["snapshot", "save", &file])?;
-        self.command(self.server(), &["snapshot", "restore", &file])?;
+        self.cluster.manage("snapshot save history.snap")?;
+        self.cluster.manage("snapshot restore history.snap")?;
         compare("restored", since)
     }
 }

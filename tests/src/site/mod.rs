@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A new feature adds its faults to [`Fault`]: how to cause and repair each in `faults.rs`, and its consequences in
-//! `truth.rs`.
+//! `truth.rs`. The site is a [`Workload`]: while the driver has killed servers, it goes on with its own faults.
 
 mod faults;
 mod history;
@@ -14,28 +14,25 @@ mod observe;
 mod truth;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     fs,
     net::SocketAddr,
-    thread,
     time::{Duration, Instant},
 };
 
-use agent_embedded::{provision::Settings, sleeping::Key};
-use serde_json::{Value, json};
+use agent_embedded::sleeping::Key;
+use serde_json::json;
 
 pub use self::faults::{Fault, Step, plan};
 use self::{history::Episodes, truth::Truth};
 use crate::{
     Result,
+    cluster::{Agent, Cluster},
     devices::{Broker, Firmware, Kind, Sleeper, Thing},
-    ether::{Port, Switch},
-    gateway::Gateway,
+    faults::{self as driver, Workload},
     http::text,
     mesh::{self, Echo},
-    qemu::{self, Board, LM3S6965EVB, MPS2_AN386},
-    receiver::Receiver,
-    secure_cluster::{SecureCluster, Server},
+    qemu::{Board, LM3S6965EVB, MPS2_AN386},
 };
 
 const SERVERS: [&str; 3] = ["server-1", "server-2", "server-3"];
@@ -56,12 +53,14 @@ const DOOR_WITHIN: u32 = 15;
 /// How long the site may take to show a step. Lamps without a gateway are unknown after three minutes, and a board notices
 /// a new right at its next sync.
 const STEP_TIMEOUT: Duration = Duration::from_secs(360);
-/// Time between two looks. Each runs several commands.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// The setting `notify.after`.
+pub const AFTER: &str = "10s";
 
 /// A running site.
 pub struct Site {
-    boards: Vec<SiteBoard>,
+    /// Its servers and its client.
+    pub cluster: Cluster,
+    boards: Vec<Board>,
     lamps: [Option<Thing>; 2],
     door: Option<Sleeper>,
     door_key: Key,
@@ -71,23 +70,17 @@ pub struct Site {
     shop_token: String,
     /// Where `shop` listens, where the two sidecars do, and where `web` calls `shop`.
     addresses: [SocketAddr; 4],
-    /// The servers that a fault has killed, by their index.
-    killed: Vec<usize>,
+    /// The steps that are still to be taken.
+    pending: VecDeque<Step>,
     active: Vec<Fault>,
+    /// The truth after the last step, and the number of messages until then.
+    shown: Truth,
+    seen_messages: usize,
+    /// The longest time that a step has needed to be shown everywhere.
+    slowest: Duration,
     /// What has been wrong since the site was healthy for the first time.
     episodes: Episodes,
-    receiver: Receiver,
     broker: Broker,
-    cluster: SecureCluster,
-    router: Gateway,
-    switch: Switch,
-}
-
-struct SiteBoard {
-    board: Board,
-    port: Port,
-    /// The secret of its token.
-    token: String,
 }
 
 impl Site {
@@ -95,27 +88,19 @@ impl Site {
     ///
     /// # Errors
     /// A command fails, or something stays unhealthy.
-    pub fn start(seed: u64) -> Result<Self> {
-        let receiver = Receiver::start()?;
-        let settings = json!({"connect": {"enabled": true}});
-        let mut cluster = SecureCluster::create(3, &[], &settings)?;
-        cluster.enable_acls()?;
+    pub fn start() -> Result<Self> {
+        let mesh = json!({"connect": {"enabled": true}});
+        let mut cluster = Cluster::secure().servers(3).server_settings(mesh).router().start()?;
         let ip = cluster.network.address(4);
         let [broker, addresses @ ..] = <[SocketAddr; 5]>::try_from(mesh::free_addresses(ip, 5)?).map_err(|_| "five")?;
         let broker = Broker::start(broker, "")?;
         let devices = json!({"address": ip, "port": cluster.network.ports.serf_wan, "mqtt": broker.url()});
-        let settings = json!({"lictor": {"devices": devices, "proxies": true}});
-        cluster.add_clients(1, &[&format!("-gateway={CLIENT}")], &settings)?;
-
-        let switch = Switch::new(seed);
-        let router = Gateway::new(&switch, &cluster.network)?;
-        let mut boards = Vec::new();
-        for ((number, name), model) in (1..).zip(BOARDS).zip([&LM3S6965EVB, &MPS2_AN386, &LM3S6965EVB]) {
-            let flags: &[&str] = if name == REMOTE { &["-remote", "-heartbeat=10s"] } else { &[] };
-            let (image, (port, cable)) = (cluster.provision(name, flags)?, switch.plug()?);
-            let board = Board::start_with_page(model, number, qemu::Network::Cable(cable), &image);
-            boards.push(SiteBoard { board, port, token: Settings::decode(&image)?.token.to_owned() });
-        }
+        cluster.add_gateway(&json!({"lictor": {"devices": devices, "proxies": true}}))?;
+        let boards = vec![
+            cluster.add_board(&LM3S6965EVB, BOARDS[0])?,
+            cluster.add_board(&MPS2_AN386, BOARDS[1])?,
+            cluster.add_board_with_flags(&LM3S6965EVB, REMOTE, &["-remote", "-heartbeat=10s"])?,
+        ];
         cluster.manage(&["device", "add", "-service=door:80", "-out=door.key", DOOR])?;
         let door_key = fs::read(cluster.path("door.key"))?.try_into().map_err(|_| "a key has 32 bytes")?;
         cluster.manage(&["intention", "create", "-allow", "web", "shop"])?;
@@ -127,94 +112,82 @@ impl Site {
             shop: Some(Echo::at(addresses[0])?),
             shop_token: String::new(),
             addresses,
-            killed: Vec::new(),
+            pending: VecDeque::new(),
             active: Vec::new(),
+            shown: Truth::of(&[], &[]),
+            seen_messages: 0,
+            slowest: Duration::ZERO,
             episodes: Episodes::begin(),
-            receiver,
             broker,
             cluster,
-            router,
-            switch,
         };
         site.start_door();
         site.apply(Step::Repair(Fault::RackDown))?;
         site.define("web")?;
         site.shop_token = site.define("shop")?;
-        site.settle(&Truth::of(&[], &[]))?;
+        site.settle()?;
 
-        site.send_alerts_to(json!({"url": site.receiver.url("/")}))?;
-        site.settle(&Truth::of(&[], &[]))?;
+        site.cluster.enable_alerts(AFTER)?;
+        site.settle()?;
         site.episodes = Episodes::begin();
         Ok(site)
     }
 
-    /// Gives all servers this block `notify`. [`Site::take`] only works with the site's own receiver.
+    /// Takes the steps. After each, it waits until everything that users see agrees with the truth. Returns the longest
+    /// such wait.
     ///
     /// # Errors
-    /// A reload fails.
-    pub fn send_alerts_to(&self, mut notify: Value) -> Result<()> {
-        notify["after"] = "10s".into();
-        for server in &self.cluster.servers {
-            fs::write(server.path("notify.json"), json!({"lictor": {"notify": notify}}).to_string())?;
-            self.command(server, &["reload"])?;
+    /// What differs in the end, or an alert about something that was healthy before and after a step.
+    pub fn play(&mut self, steps: &[Step]) -> Result<Duration> {
+        self.pending.extend(steps);
+        self.take_steps()?;
+        Ok(self.slowest)
+    }
+
+    /// Takes steps until there are no more, or until the driver has to repair the servers.
+    fn take_steps(&mut self) -> Result<()> {
+        while let Some(&step) = self.pending.front() {
+            match (step, step.fault().killed_servers()) {
+                (Step::Break(_), Some(victims)) => {
+                    driver::play(self, &[driver::Step::new(driver::Fault::Kill, victims)])?
+                }
+                (Step::Repair(_), Some(_)) => break,
+                (_, None) => self.take_next(|site| site.apply(step))?,
+            }
         }
         Ok(())
     }
 
-    /// Takes a step, and waits until everything that users see agrees with the truth. Returns how long that took.
-    ///
-    /// # Errors
-    /// What differs in the end, or an alert about something that was healthy before and after the step.
-    pub fn take(&mut self, step: Step) -> Result<Duration> {
-        let (start, seen) = (Instant::now(), self.receiver.messages().len());
-        let before = Truth::of(&self.active, &self.killed);
+    /// Runs `action` as the next step, and compares what users see after it with the truth.
+    fn take_next(&mut self, action: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let step = self.pending.pop_front().ok_or("a fault is never repaired")?;
+        let start = Instant::now();
+        let began = history::now();
         match step {
             Step::Break(fault) => self.active.push(fault),
             Step::Repair(fault) => self.active.retain(|active| *active != fault),
         }
-        let began = history::now();
-        self.apply(step)?;
-        let truth = Truth::of(&self.active, &self.killed);
-        self.settle(&truth)?;
-        self.episodes.note(step, began, &truth);
-        observe::no_false_alarm(&self.receiver.messages()[seen..], [&before, &truth])?;
-        Ok(start.elapsed())
+        let after = action(self).and_then(|()| self.settle()).map_err(|error| format!("{step:?}: {error}"))?;
+        self.episodes.note(step, began, &after);
+        let messages = self.cluster.receiver.messages();
+        observe::no_false_alarm(&messages[self.seen_messages..], [&self.shown, &after])?;
+        self.seen_messages = messages.len();
+        self.shown = after;
+        println!("{step:?} was shown everywhere after {:.0?}", start.elapsed());
+        self.slowest = self.slowest.max(start.elapsed());
+        Ok(())
     }
 
-    fn settle(&self, truth: &Truth) -> Result<()> {
-        let start = Instant::now();
-        loop {
-            match self.compare(truth) {
-                Err(_) if start.elapsed() < STEP_TIMEOUT => thread::sleep(LOOK_INTERVAL),
-                compared => return compared,
-            }
-        }
+    /// Waits until users see the truth, and returns that.
+    fn settle(&mut self) -> Result<Truth> {
+        let killed = Vec::from_iter((0..SERVERS.len()).filter(|at| !self.cluster.servers[*at].is_running()));
+        let truth = Truth::of(&self.active, &killed);
+        self.wait_until("the truth", STEP_TIMEOUT, |site| site.compare(&truth))?;
+        Ok(truth)
     }
 
-    fn client(&self) -> &Server {
+    fn client(&self) -> &Agent {
         &self.cluster.clients[0]
-    }
-
-    /// Runs a command at an agent, with the management token. Returns its exit code and its standard output.
-    fn run(&self, agent: &Server, args: &[&str]) -> Result<(i32, String, String)> {
-        let mut command = self.cluster.command(args)?;
-        command.env("CONSUL_HTTP_TOKEN", &self.cluster.token).env("CONSUL_HTTP_ADDR", agent.http.address().to_string());
-        let output = command.output()?;
-        Ok((output.status.code().unwrap_or(-1), String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?))
-    }
-
-    /// Like [`Site::run`], for a command that must succeed.
-    fn command(&self, agent: &Server, args: &[&str]) -> Result<String> {
-        match self.run(agent, args)? {
-            (0, out, _) => Ok(out),
-            (code, out, err) => Err(format!("{args:?} at {} ends with {code}: {out}{err}", agent.name).into()),
-        }
-    }
-
-    /// Returns the first server that runs.
-    fn server(&self) -> &Server {
-        let running = (0..SERVERS.len()).find(|index| !self.killed.contains(index));
-        &self.cluster.servers[running.unwrap_or(0)]
     }
 
     fn start_door(&mut self) {
@@ -224,9 +197,7 @@ impl Site {
 
     /// Creates a token for `web` or `shop`, writes the service's file, and reloads the client. Returns the accessor.
     fn define(&self, name: &str) -> Result<String> {
-        let identity = format!("-service-identity={name}");
-        let token = self.command(self.server(), &["acl", "token", "create", &identity, "-format=json"])?;
-        let token: Value = serde_json::from_str(&token)?;
+        let token = self.cluster.manager().json(&format!("acl token create -service-identity={name} -format=json"))?;
         let [shop, of_shop, of_web, upstream] = self.addresses;
         let tcp = |name: &str, to: SocketAddr| json!({"name": name, "tcp": to, "interval": "1s", "timeout": "20s"});
         let public = if name == "shop" { of_shop } else { of_web };
@@ -246,8 +217,26 @@ impl Site {
         }
         let file = BTreeMap::from([("service", service)]);
         fs::write(self.client().path(&format!("{name}.json")), serde_json::to_string(&file)?)?;
-        self.command(self.client(), &["reload"])?;
+        self.client().cli().run("reload")?;
         Ok(text(&token, "AccessorID").to_owned())
+    }
+}
+
+impl Workload for Site {
+    /// Each look runs several commands.
+    const TICK: Duration = Duration::from_secs(1);
+
+    fn cluster(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+
+    fn during(&mut self, _: &driver::Step, _: Duration) -> Result<()> {
+        self.take_next(|_| Ok(()))?;
+        self.take_steps()
+    }
+
+    fn after(&mut self, _: &driver::Step) -> Result<()> {
+        self.take_next(|_| Ok(()))
     }
 }
 

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     Result,
+    cli::Outcome,
     dns::{self, Record, RecordType},
     http::{list, text},
     mesh, wait,
@@ -25,20 +26,20 @@ type Reported = [String; 5];
 impl Site {
     /// The cheap views come first, because most looks end there.
     pub(super) fn compare(&self, truth: &Truth) -> Result<()> {
-        let overview = self.request("GET", "/v1/internal/ui/overview?stale", "")?;
+        let overview = self.cluster.get("/v1/internal/ui/overview?stale")?;
         same_overview("the web UI's overview", &overview, truth)?;
-        let open = open_alerts(&self.receiver.messages())?;
+        let open = open_alerts(&self.cluster.receiver.messages())?;
         same_problems("the open alerts", &open, truth, |it| it.status != MAINTENANCE)?;
         let outlets = if truth.wrong.iter().any(|wrong| wrong.node == RACK) { OUTLETS } else { 0 };
         same("the alerts about outlets", open.iter().filter(|alert| alert[1] == RACK).count(), outlets)?;
         let is_client_up = truth.wrong.iter().all(|wrong| (wrong.kind, wrong.node) != ("failed", CLIENT));
-        for agent in [self.server()].into_iter().chain(is_client_up.then(|| self.client())) {
-            let (code, shown, _) = self.run(agent, &["status", "-format=json"])?;
+        for agent in [self.cluster.server()].into_iter().chain(is_client_up.then(|| self.client())) {
+            let Outcome { code, out, .. } = agent.cli().outcome("status -format=json")?;
             same("the exit code of status", code, i32::from(!truth.has_leader()))?;
-            same_overview("status", &serde_json::from_str::<Value>(&shown)?["Overview"], truth)?;
-            let (code, shown, _) = self.run(agent, &["status", "-check"])?;
-            same(&shown, (code, shown.contains("No check fails")), (truth.exit_code(), truth.wrong.is_empty()))?;
-            self.compare_dns(agent.dns, truth)?;
+            same_overview("status", &serde_json::from_str::<Value>(&out)?["Overview"], truth)?;
+            let Outcome { code, out, .. } = agent.cli().outcome("status -check")?;
+            same(&out, (code, out.contains("No check fails")), (truth.exit_code(), truth.wrong.is_empty()))?;
+            self.compare_dns(agent.dns(), truth)?;
         }
         self.compare_lists(truth)?;
         let works = |service| truth.instances()[service] == [(CLIENT, Instance::Healthy)];
@@ -48,11 +49,8 @@ impl Site {
     fn compare_lists(&self, truth: &Truth) -> Result<()> {
         let devices = [&LAMPS[..], &[DOOR]].concat();
         let nodes = [&SERVERS[..], &[CLIENT, RACK], &BOARDS, &devices].concat();
-        let rows = |kind| {
-            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(
-                self.request("GET", &format!("/v1/internal/ui/list/{kind}?stale"), "")?["Rows"].take(),
-            )
-        };
+        let rows =
+            |kind| self.cluster.get(&format!("/v1/internal/ui/list/{kind}?stale")).map(|mut all| all["Rows"].take());
         let status = |row: &Value| text(row, "Status").to_owned();
         for (kind, names) in [("nodes", &nodes[..]), ("boards", &BOARDS), ("devices", &devices)] {
             same(&format!("the web UI's {kind}"), by("Name", &rows(kind)?, status), truth.nodes(names))?;
@@ -60,10 +58,10 @@ impl Site {
         let with_healthy = |row: &Value| format!("{} {}", status(row), row["Healthy"]);
         same("the web UI's services", by("Name", &rows("services")?, with_healthy), truth.services())?;
 
-        let listed = |what| {
-            let (_, out, err) = self.run(self.server(), &[what, "list", "-format=json"])?;
+        let listed = |what| -> Result<Value> {
+            let Outcome { out, err, .. } = self.cluster.manager().outcome(&[what, "list", "-format=json"])?;
             same(&err, err.contains("no leader"), !truth.has_leader())?;
-            Ok::<Value, Box<dyn std::error::Error + Send + Sync>>(serde_json::from_str(&out)?)
+            Ok(serde_json::from_str(&out)?)
         };
         same("services list", by("Name", &listed("services")?, with_healthy), truth.services())?;
         let mut expected = truth.nodes(&[&BOARDS[..], &devices].concat());
@@ -79,7 +77,7 @@ impl Site {
             Some(at) => self.cluster.network.address(at as u8 + 1),
             // The door reports from the gateway's machine.
             None if node == DOOR => self.cluster.network.address(4),
-            None => self.router.address_of(BOARDS.iter().take_while(|it| **it != node).count() as u8 + 1).into(),
+            None => self.cluster.address_of(&self.boards[BOARDS.iter().take_while(|it| **it != node).count()]).into(),
         };
         for (service, instances) in truth.instances() {
             let found = instances.iter().filter(|(_, state)| matches!(state, Instance::Healthy | Instance::Unknown));
@@ -89,11 +87,6 @@ impl Site {
             same(&format!("DNS for {service}"), answered.collect(), expected)?;
         }
         Ok(())
-    }
-
-    /// Sends a request with the management token to a server that runs.
-    pub(super) fn request(&self, method: &str, path: &str, body: &str) -> Result<Value> {
-        self.server().request(method, path, &self.cluster.token, body)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::Result;
 /// Mounts the disk, and keeps the namespace until its input is closed. A restore needs more than 8 MiB of free space.
 const SCRIPT: &str = r#"mount -t tmpfs -o size=24m none "$0" && echo mounted && exec cat"#;
 
-/// A disk that only the programs of [`Disk::command`] see. It keeps its files until it is dropped.
+/// A disk that only the programs of [`Disk::wrap`] see. It keeps its files until it is dropped.
 #[derive(Debug)]
 pub struct Disk {
     holder: Child,
@@ -52,11 +52,19 @@ impl Disk {
         format!("/proc/{}/root{}", self.holder.id(), self.path().display()).into()
     }
 
-    /// A command that sees the disk.
-    pub fn command(&self, program: &Path) -> Command {
+    /// Returns a command that does the same as `inner`, and sees the disk.
+    pub fn wrap(&self, inner: &Command) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--target={}", self.holder.id()));
-        command.args(["--user", "--mount", "--preserve-credentials"]).arg(program);
+        // Entering a mount namespace resets the working directory.
+        command.args(["--user", "--mount", "--preserve-credentials", "env", "--chdir"]);
+        command.arg(inner.get_current_dir().unwrap_or(self.path())).arg(inner.get_program()).args(inner.get_args());
+        for (name, value) in inner.get_envs() {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
         command
     }
 

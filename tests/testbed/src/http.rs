@@ -3,12 +3,14 @@
 use std::{net::SocketAddr, time::Duration};
 
 use serde_json::Value;
-use ureq::{Agent, http::Response};
+use ureq::{Agent, RequestBuilder, http::Response};
 
 use crate::Result;
 
 /// Timeout of a request. Only blocking queries take longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The header with a token.
+const TOKEN: &str = "X-Consul-Token";
 
 /// A client of one agent.
 #[derive(Clone, Debug)]
@@ -16,6 +18,7 @@ pub struct Client {
     agent: Agent,
     base: String,
     address: SocketAddr,
+    token: String,
 }
 
 /// An answer, whatever its status.
@@ -38,7 +41,12 @@ impl Client {
     /// Works like [`Client::new`], with another timeout.
     pub fn with_limit(address: SocketAddr, limit: Duration) -> Self {
         let config = Agent::config_builder().timeout_global(Some(limit)).http_status_as_error(false).build();
-        Client { agent: config.into(), base: format!("http://{address}"), address }
+        Client { agent: config.into(), base: format!("http://{address}"), address, token: String::new() }
+    }
+
+    /// Returns a client that sends this token with each request, or none if it is empty.
+    pub fn with_token(&self, token: &str) -> Self {
+        Client { token: token.to_owned(), ..self.clone() }
     }
 
     /// The agent's HTTP port.
@@ -52,7 +60,7 @@ impl Client {
     ///
     /// When there is no answer. Every status is accepted.
     pub fn try_put(&self, path: &str, body: &str) -> Result<Answer> {
-        answer(path, self.agent.put(format!("{}{path}", self.base)).send(body))
+        answer(path, self.prepare(Agent::put, path).send(body))
     }
 
     /// `DELETE path`.
@@ -61,7 +69,7 @@ impl Client {
     ///
     /// When there is no answer. Every status is accepted.
     pub fn try_delete(&self, path: &str) -> Result<Answer> {
-        answer(path, self.agent.delete(format!("{}{path}", self.base)).call())
+        answer(path, self.prepare(Agent::delete, path).call())
     }
 
     /// `GET path`.
@@ -70,7 +78,7 @@ impl Client {
     ///
     /// When there is no answer. Every status is accepted.
     pub fn ask(&self, path: &str) -> Result<Answer> {
-        answer(path, self.agent.get(format!("{}{path}", self.base)).call())
+        answer(path, self.prepare(Agent::get, path).call())
     }
 
     /// `GET path` as JSON.
@@ -89,18 +97,16 @@ impl Client {
     ///
     /// When there is no answer or its status is not 200.
     pub fn put(&self, path: &str, body: &str) -> Result<Answer> {
-        answer(path, self.agent.put(format!("{}{path}", self.base)).send(body))?.ok(path)
+        answer(path, self.prepare(Agent::put, path).send(body))?.ok(path)
     }
-}
 
-impl Client {
     /// `POST path` with a body.
     ///
     /// # Errors
     ///
     /// When there is no answer or its status is not 200.
     pub fn post(&self, path: &str, body: &str) -> Result<Answer> {
-        answer(path, self.agent.post(format!("{}{path}", self.base)).send(body))?.ok(path)
+        answer(path, self.prepare(Agent::post, path).send(body))?.ok(path)
     }
 
     /// Sends a request with any method, token and body. The body of the answer is not read yet, because it may have no
@@ -110,7 +116,6 @@ impl Client {
     ///
     /// When there is no answer. Every status is accepted.
     pub fn send(&self, method: &str, path: &str, token: &str, body: &str) -> Result<Response<ureq::Body>> {
-        const TOKEN: &str = "X-Consul-Token";
         let url = format!("{}{path}", self.base);
         let response = match method {
             "GET" => self.agent.get(url).header(TOKEN, token).call(),
@@ -127,7 +132,7 @@ impl Client {
     ///
     /// When there is no answer or its status is not 200.
     pub fn delete(&self, path: &str) -> Result<Answer> {
-        answer(path, self.agent.delete(format!("{}{path}", self.base)).call())?.ok(path)
+        answer(path, self.prepare(Agent::delete, path).call())?.ok(path)
     }
 
     /// `GET path` as bytes.
@@ -136,7 +141,7 @@ impl Client {
     ///
     /// When there is no answer or its status is not 200.
     pub fn get_bytes(&self, path: &str) -> Result<Vec<u8>> {
-        let mut response = self.agent.get(format!("{}{path}", self.base)).call()?;
+        let mut response = self.prepare(Agent::get, path).call()?;
         let status = response.status().as_u16();
         let bytes = response.body_mut().with_config().limit(u64::MAX).read_to_vec()?;
         if status == 200 { Ok(bytes) } else { Err(format!("{path}: status {status}").into()) }
@@ -148,7 +153,23 @@ impl Client {
     ///
     /// When there is no answer or its status is not 200.
     pub fn put_bytes(&self, path: &str, body: &[u8]) -> Result<Answer> {
-        answer(path, self.agent.put(format!("{}{path}", self.base)).send(body))?.ok(path)
+        answer(path, self.prepare(Agent::put, path).send(body))?.ok(path)
+    }
+
+    /// Sends a request with any method. Returns the JSON of the answer, or null if that is empty.
+    ///
+    /// # Errors
+    ///
+    /// When there is no answer, its status is not 200 or it is not JSON.
+    pub fn request(&self, method: &str, path: &str, body: &str) -> Result<Value> {
+        let response = self.send(method, path, &self.token, body)?;
+        let body = answer(path, Ok(response))?.ok(&format!("{method} {path}"))?.body;
+        Ok(if body.is_empty() { Value::Null } else { serde_json::from_str(&body)? })
+    }
+
+    fn prepare<B>(&self, method: fn(&Agent, String) -> RequestBuilder<B>, path: &str) -> RequestBuilder<B> {
+        let request = method(&self.agent, format!("{}{path}", self.base));
+        if self.token.is_empty() { request } else { request.header(TOKEN, &self.token) }
     }
 }
 

@@ -3,9 +3,11 @@
 //!
 //! ```text
 //! board_log     the log of an emulated board, as text
+//! cli           runs commands, and checks what they print
 //! clock         sets the wall clock of a process
-//! cluster       clusters of real Consul agents and ours
+//! cluster       the builder of a test's cluster, with its agents, boards and faults
 //! disk          a small file system that a test can fill
+//! dns           sends a DNS query to an agent
 //! esp32         the ESP32-C3, emulated by Unicorn
 //! ether         an Ethernet switch for emulated boards, which can lose and delay frames
 //! firmware      builds the firmware of boards
@@ -19,9 +21,10 @@
 //! ports         free loopback addresses and ports
 //! preload       a library that replaces functions of libc in a process
 //! process       a running program, with its log and signals
+//! proxy         a network between agents that can be cut, without privileges
 //! qemu          the boards that QEMU emulates
+//! receiver      an HTTP server that takes alerts
 //! releases      the owner of a key for updates of boards
-//! secure_cluster  a cluster of `cluster create` and `acl enable`, and its boards
 //! skip          tests and steps that cannot run on this machine
 //! subject       finds our own program, and says which agent a scenario tests
 //! wait          waits for a condition, with a time limit
@@ -29,9 +32,11 @@
 //! ```
 
 pub mod board_log;
+pub mod cli;
 pub mod clock;
 pub mod cluster;
 pub mod disk;
+pub mod dns;
 pub mod esp32;
 pub mod ether;
 pub mod firmware;
@@ -45,9 +50,10 @@ pub mod pico;
 pub mod ports;
 pub mod preload;
 pub mod process;
+pub mod proxy;
 pub mod qemu;
+pub mod receiver;
 pub mod releases;
-pub mod secure_cluster;
 pub mod skip;
 pub mod subject;
 pub mod wait;

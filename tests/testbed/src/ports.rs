@@ -40,22 +40,18 @@ pub struct Ports {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
     prefix: [u8; 3],
-    /// Free on all addresses that were asked for.
+    /// Free on all its addresses.
     pub ports: Ports,
 }
 
 impl Network {
-    /// A network whose addresses 1 to `hosts` are free.
+    /// A network whose hosts 1 to 253 are free.
     ///
     /// # Errors
     ///
-    /// When there are more than 253 hosts, or none of the networks that were tried is free. That does not happen if
-    /// loopback works.
-    pub fn free(hosts: u8) -> Result<Self> {
+    /// When none of the networks that were tried is free. That does not happen if loopback works.
+    pub fn free() -> Result<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        if hosts >= PROBE {
-            return Err(format!("a network has no room for {hosts} hosts").into());
-        }
         let mut problem = None;
         for _ in 0..100 {
             let network = Network::numbered(std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -113,7 +109,7 @@ mod tests {
 
     #[test]
     fn two_networks_share_no_address_and_five_ports_differ() {
-        let (one, two) = (Network::free(3).unwrap(), Network::free(3).unwrap());
+        let (one, two) = (Network::free().unwrap(), Network::free().unwrap());
         assert_ne!(one.address(1), two.address(1));
         let Ports { http, dns, server, serf_lan, serf_wan } = one.ports;
         let mut all = [http, dns, server, serf_lan, serf_wan];
@@ -136,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_network_with_a_port_in_use_is_not_free() {
-        let network = Network::free(1).unwrap();
+        let network = Network::free().unwrap();
         let next = Network { prefix: [127, 9, network.prefix[2]], ..network };
         let _taken = UdpSocket::bind((next.address(PROBE), next.ports.serf_lan)).unwrap();
         assert_eq!(next.probe().unwrap_err().kind(), std::io::ErrorKind::AddrInUse);

@@ -47,6 +47,13 @@ impl Process {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
+    /// Waits until it has printed `text`.
+    pub fn wait_for_log(&self, text: &str, limit: Duration) -> Result<()> {
+        wait::until(&format!("{text:?} from {}", self.name), limit, || {
+            wait::check(self.log().contains(text), || self.last_log_lines())
+        })
+    }
+
     /// Sends a signal, unless the process has ended.
     ///
     /// # Errors

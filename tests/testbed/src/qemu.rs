@@ -268,6 +268,11 @@ impl Board {
         .expect("the firmware restarts");
     }
 
+    /// The last byte of its MAC address. In a cluster, that is also its host.
+    pub fn number(&self) -> u8 {
+        self.number
+    }
+
     /// Process id of its QEMU.
     pub fn id(&self) -> u32 {
         self.qemu.id()

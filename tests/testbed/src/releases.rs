@@ -102,6 +102,11 @@ impl Owner {
         self.path("key")
     }
 
+    /// The flag with which `device provision` gives a board the public key.
+    pub fn key_flag(&self) -> String {
+        format!("-update-key={}", BASE64_STANDARD.encode(self.keys[0]))
+    }
+
     /// The path of a file in the owner's folder.
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)

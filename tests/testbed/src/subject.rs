@@ -13,11 +13,12 @@ use crate::{
 };
 
 /// The program behind an agent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Program {
     /// The real Consul 1.8.7. As the subject of a scenario it shows that the scenario itself is right.
     Consul,
     /// Our program.
+    #[default]
     Lictor,
 }
 

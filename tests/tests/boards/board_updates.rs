@@ -44,7 +44,7 @@ struct Fleet {
 
 impl Fleet {
     fn start() -> Result<Self> {
-        let network = ports::Network::free(4)?;
+        let network = ports::Network::free()?;
         // Emulated boards may answer late if the machine is busy.
         let gossip = json!({ "probe_interval": "5s", "probe_timeout": "4s" });
         let settings = json!({ "encrypt": KEY, "gossip_lan": gossip });

@@ -15,12 +15,12 @@ use agent_embedded::provision::{MAX_IMAGE, Settings};
 use agent_tests::{
     Result,
     c_device::{self, Device, NAME, TIMEOUT, Trial, finds_thermo, run, source},
+    cluster::Cluster,
     ether::Switch,
     gateway::Gateway,
     keep_figures,
     peers::root,
     process::Process,
-    secure_cluster::SecureCluster,
     wait, xtask,
 };
 use base64::Engine as _;
@@ -252,7 +252,7 @@ fn network(network: &agent_tests::ports::Network) -> Result<(Switch, Gateway)> {
 
 /// Returns the most stack that the board has used, and the memory that it lends.
 fn in_the_secure_cluster(board: &Board, elf: &Path) -> Result<(usize, usize)> {
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let (switch, gateway) = network(&cluster.network)?;
     let launch = |input: &Path, log: &Path| start(board, elf, &switch, input, log);
     let mut trial = Trial::start(&cluster, &launch, gateway.address_of(1).into())?;
@@ -341,7 +341,7 @@ fn a_risc_v_without_an_operating_system_is_a_member() {
 #[test]
 fn a_board_with_freertos_goes_on_beside_a_dead_host_and_a_silent_name_server() -> Result<()> {
     let (_archive, build) = build(&MPS2, "", LIBC_ERRNO)?;
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let (switch, gateway) = network(&cluster.network)?;
     gateway.set_name("printer.lan", gateway.address_of(9).into());
     let check = |id: &str, target: String| json!({ "id": id, "name": id, "tcp": target, "interval": "1s" });

@@ -14,10 +14,10 @@ use agent_embedded::{provision::Settings, saving::BURST};
 use agent_tests::{
     Result,
     c_device::{self, Device, KEY, NAME, TIMEOUT, Trial, run, source},
+    cluster::Cluster,
     http::{list, text},
     ports::Network,
     process::Process,
-    secure_cluster::SecureCluster,
     wait, xtask,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -73,7 +73,7 @@ fn the_headers_work_in_cpp_11() {
 #[test]
 fn wrong_calls_get_an_error_and_a_log_line() {
     let program = compile(&[source("mistakes.c")], &["sockets.c"]).unwrap();
-    let address = Network::free(1).unwrap().address(1);
+    let address = Network::free().unwrap().address(1);
     let said = run(valgrind(&program).arg(address.to_string())).unwrap();
     assert!(said.ends_with("and 0 wrong\n"), "{said}");
 }
@@ -81,7 +81,7 @@ fn wrong_calls_get_an_error_and_a_log_line() {
 #[test]
 fn a_flood_of_datagrams_does_not_hold_back_a_lookup() {
     let program = compile(&[source("flood.c")], &["posix.c", "sockets.c"]).unwrap();
-    let network = Network::free(1).unwrap();
+    let network = Network::free().unwrap();
     let said = run(Command::new(program.path().join("program")).arg(network.address(1).to_string())).unwrap();
     assert!(said.ends_with("all right\n"), "{said}");
 }
@@ -93,9 +93,9 @@ fn the_example_joins_a_secure_cluster_and_one_of_consul() {
 }
 
 /// Runs `test` with a secure cluster, and the means to start the trial under valgrind as its second host.
-fn with_trial(test: impl FnOnce(&mut SecureCluster, c_device::Launch<'_>, IpAddr) -> Result<()>) -> Result<()> {
+fn with_trial(test: impl FnOnce(&mut Cluster, c_device::Launch<'_>, IpAddr) -> Result<()>) -> Result<()> {
     let program = compile(&[source("trial.c"), source("trial_posix.c")], &["posix.c", "sockets.c"])?;
-    let mut cluster = SecureCluster::start(1)?;
+    let mut cluster = Cluster::secure().start()?;
     let address = cluster.network.address(2);
     let launch = |input: &Path, log: &Path| {
         let mut trial = valgrind(&program);
@@ -139,7 +139,7 @@ fn a_remote_device_uses_every_function_and_listens_on_no_port() -> Result<()> {
 fn firmware_with_the_headers_of_0_2_0_runs_with_this_library() -> Result<()> {
     let sources = [source("trial.c"), source("trial_posix.c")];
     let program = compile_with(&source("released-0.2.0"), &sources, &["posix.c", "sockets.c"])?;
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let address = cluster.network.address(2);
     let launch = |input: &Path, log: &Path| {
         let mut trial = Command::new(program.path().join("program"));
@@ -157,7 +157,7 @@ fn firmware_with_the_headers_of_0_2_0_runs_with_this_library() -> Result<()> {
 fn a_device_watches_three_keys_and_sets_its_metadata() -> Result<()> {
     let program = compile(&[source("keys.c")], &["posix.c", "sockets.c"])?;
     for mode in [&[][..], &["-remote", "-heartbeat=10s"]] {
-        let cluster = SecureCluster::start(1)?;
+        let cluster = Cluster::secure().start()?;
         let put = |key: &str, value: &str| cluster.request("PUT", &format!("/v1/kv/{key}"), value);
         let shows = |wanted: serde_json::Value| {
             wait::until("the metadata", TIMEOUT, || {
@@ -198,7 +198,7 @@ fn a_device_watches_three_keys_and_sets_its_metadata() -> Result<()> {
 #[ignore = "it waits for a remote device"]
 fn the_first_two_keys_of_a_remote_device_do_not_wait_for_a_heartbeat() -> Result<()> {
     let program = compile(&[source("keys.c")], &["posix.c", "sockets.c"])?;
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let keys = ["-watch-key=first", "-watch-key=second", "-watch-key=third"];
     cluster.provision(NAME, &[&keys[..], &["-remote", "-heartbeat=15m"]].concat())?;
     let put = |key: &str, value: &str| cluster.request("PUT", &format!("/v1/kv/{key}"), value);
@@ -234,9 +234,9 @@ fn a_device_shows_its_problems_and_outlives_a_restart_of_the_server() {
         trial.device.says("found mqtt at 127.0.0.9:1883 (0)")?;
 
         let Trial { device, .. } = trial;
-        cluster.servers[0].stop()?;
+        cluster.servers[0].terminate()?;
         device.says("found mqtt at 127.0.0.9:1883 (1)")?;
-        cluster.servers[0].start()?;
+        cluster.servers[0].restart()?;
         cluster.ready()?;
         cluster.request("PUT", "/v1/kv/order", "again")?;
         device.says("value again")?;
@@ -312,7 +312,7 @@ fn a_device_runs_the_checks_of_its_page_and_survives_junk() {
 /// The program `storage.c` in a secure cluster. Its `save` works, hangs or fails on command.
 struct Storage {
     _device: Process,
-    cluster: SecureCluster,
+    cluster: Cluster,
     folder: TempDir,
     /// The gossip key that the cluster has begun with, in base64.
     first_key: String,
@@ -322,8 +322,7 @@ impl Storage {
     fn start() -> Result<Self> {
         let folder = compile(&[source("storage.c")], &["posix.c", "sockets.c"])?;
         // The device must never count as failed while it hangs, because `keyring` skips such members.
-        let mut cluster = SecureCluster::create(1, &[], &json!({ "gossip_lan": { "suspicion_mult": 1000 } }))?;
-        cluster.enable_acls()?;
+        let mut cluster = Cluster::secure().settings(json!({ "gossip_lan": { "suspicion_mult": 1000 } })).start()?;
         let page = cluster.provision(NAME, &[])?;
         let first_key = STANDARD.encode(Settings::decode(&page)?.keys[0]);
         let mut command = Command::new(folder.path().join("program"));

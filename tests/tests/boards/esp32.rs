@@ -5,6 +5,7 @@ use std::{fs, net::SocketAddr, path::Path, time::Duration};
 use agent_embedded::provision::Wifi;
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::Status,
     dns::{self, Record, RecordType},
     esp32::{self, Esp32, Model, Tools},
@@ -14,7 +15,6 @@ use agent_tests::{
     hardware::{self, Bench, Outcome},
     http::text,
     releases::{Fault, Owner, spoil},
-    secure_cluster::SecureCluster,
     wait,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -37,7 +37,7 @@ fn has_logged(board: &Esp32, text: &str, count: usize) -> Result<()> {
 struct Site {
     model: Model,
     tools: Tools,
-    cluster: SecureCluster,
+    cluster: Cluster,
     owner: Owner,
     gateway: Gateway,
     switch: Switch,
@@ -48,8 +48,7 @@ impl Site {
         let tools = Tools::install_or_skip()?;
         // An emulated board may answer late if the machine is busy.
         let gossip = json!({"gossip_lan": {"probe_interval": "5s", "probe_timeout": "4s"}});
-        let mut cluster = SecureCluster::create(1, &[], &gossip)?;
-        cluster.enable_acls()?;
+        let mut cluster = Cluster::secure().settings(gossip).start()?;
         let switch = Switch::new(3);
         Ok(Site {
             gateway: Gateway::new(&switch, &cluster.network)?,
@@ -104,7 +103,7 @@ fn follows_its_access_point_and_is_updated_despite_a_power_cut(model: Model) -> 
     board.set_password(WIFI.password)?;
     site.is_healthy_with(&[("release", "0"), ("secured_by", "channel")])?;
     site.cluster.sees(NODE, Status::Alive)?;
-    site.is_found_by(site.cluster.servers[0].dns)?;
+    site.is_found_by(site.cluster.servers[0].dns())?;
     let own_dns = (site.gateway.address_of(NUMBER), 8600).into();
     site.is_found_by(own_dns)?;
 
@@ -168,7 +167,7 @@ fn rolls_back_a_release_that_panics_and_one_that_hangs(model: Model) -> Result<(
     let members = site.cluster.get("/v1/agent/members")?.to_string();
     assert!(members.contains("server-1"), "{members}");
     assert!(!members.contains(NODE), "{members}");
-    site.is_found_by(site.cluster.servers[0].dns)?;
+    site.is_found_by(site.cluster.servers[0].dns())?;
 
     for (number, fault, reset) in [(1, Fault::Panics, "software"), (2, Fault::Hangs, "watchdog")] {
         let directory = site.owner.path(reset);
@@ -184,7 +183,7 @@ fn rolls_back_a_release_that_panics_and_one_that_hangs(model: Model) -> Result<(
         wait::check(list.contains("requested"), || list)
     })?;
     has_logged(&board, "a fault of this release", 1)?;
-    site.is_found_by(site.cluster.servers[0].dns)
+    site.is_found_by(site.cluster.servers[0].dns())
 }
 
 #[test]
@@ -211,7 +210,7 @@ impl Bench for Emulated<'_> {
         Some((WIFI.name, WIFI.password))
     }
 
-    fn flash(&mut self, _: &SecureCluster, firmware: &'static Path, image: &Path) -> Result<Vec<String>> {
+    fn flash(&mut self, _: &Cluster, firmware: &'static Path, image: &Path) -> Result<Vec<String>> {
         self.board = Some(self.site.board(&[firmware], WIFI, &fs::read(image)?)?);
         Ok(vec!["emulated by Unicorn, without the radio".to_owned()])
     }

@@ -13,9 +13,9 @@ use agent_embedded::provision::Ports;
 use agent_tests::{
     Result,
     c_device::{NAME, TIMEOUT, run, source},
+    cluster::Cluster,
     process::Process,
     sdk::{self, ARCHIVE, Partition, Project, Thermo, WIFI_PASSWORD},
-    secure_cluster::SecureCluster,
     wait,
 };
 use serde_json::{Value, json};
@@ -102,13 +102,13 @@ fn flashed(partitions: &[Partition]) -> Result<TempDir> {
 }
 
 /// Returns the directory of a board that has the project and these settings.
-fn provisioned(cluster: &SecureCluster, settings: &Value) -> Result<TempDir> {
+fn provisioned(cluster: &Cluster, settings: &Value) -> Result<TempDir> {
     fs::write(cluster.path("kitchen.json"), settings.to_string())?;
     fs::write(cluster.path("password"), WIFI_PASSWORD)?;
     let flags = ["-cluster=cluster", "-wifi-password-file=password", "-watch-key=thermo/limit", "-out=page"];
     cluster.run(&[&["device", "provision"], &flags[..], &["kitchen.json"]].concat())?;
     let folder = flashed(&partitions()?)?;
-    let mut flash = cluster.command(&["device", "flash", "-chip=esp32c3", "-partition=lictor", "-settings=page"])?;
+    let mut flash = cluster.command(&["device", "flash", "-chip=esp32c3", "-partition=lictor", "-settings=page"]);
     sdk::use_flash_tools(flash.arg("-port=/dev/null"), folder.path())?;
     run(&mut flash)?;
     Ok(folder)
@@ -125,7 +125,7 @@ fn says(board: &Process, words: &str) -> Result<()> {
 }
 
 fn joins_and_obeys(flags: &[&str]) -> Result<()> {
-    let cluster = SecureCluster::set_up(&json!({}))?;
+    let cluster = Cluster::set_up().start()?;
     let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
     let folder = flashed(&partitions()?)?;
     let line = PROJECT.command("lictor device setup")?;
@@ -164,7 +164,7 @@ fn the_project_joins_and_obeys_as_a_remote_board() {
 #[test]
 #[ignore = "it restarts the board five times"]
 fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()> {
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
     let network = json!({ "address": format!("{}/9", thermo.address), "gateway": "127.0.0.3", "dns": "127.0.0.4" });
     let settings = json!({ "name": NAME, "wifi": "home", "country": "DE", "network": network });
@@ -191,7 +191,7 @@ fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()
 #[test]
 #[ignore = "the quick run has no time for a second cluster"]
 fn a_board_joins_after_a_refused_country_and_a_port_in_use() -> Result<()> {
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
     let folder = provisioned(&cluster, &json!({ "name": NAME, "wifi": "home", "country": "UK" }))?;
     let occupant = TcpListener::bind((thermo.address, Ports::default().gossip))?;

@@ -14,12 +14,12 @@ use agent_embedded::provision::{MAX_IMAGE, Ports, Settings};
 use agent_tests::{
     Result,
     c_device::{NAME, TIMEOUT, run},
+    cluster::Cluster,
     http::{list, text},
     peers::root,
     ports,
     process::Process,
     sdk::{ARCHIVE, Project, Thermo},
-    secure_cluster::SecureCluster,
     skip, wait,
 };
 
@@ -124,7 +124,7 @@ impl Device {
 #[test]
 fn the_device_joins_gossiping_and_remote_and_an_update_is_no_outage() -> Result<()> {
     let device = Device::new(None)?;
-    let cluster = SecureCluster::set_up(&serde_json::json!({}))?;
+    let cluster = Cluster::set_up().start()?;
     let port = ports::spare()?;
     let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
     cluster.provision(NAME, &["-watch-key=thermo/limit"])?;
@@ -160,7 +160,7 @@ fn the_device_joins_gossiping_and_remote_and_an_update_is_no_outage() -> Result<
 #[test]
 fn the_device_waits_for_its_port_and_does_not_pass_before_the_first_reading() -> Result<()> {
     let device = Device::new(None)?;
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
     cluster.provision(NAME, &["-watch-key=thermo/limit"])?;
     let silent = device.project.files("yaml")[1].replace("return 21;", "return {};");
@@ -220,7 +220,7 @@ lictor:
 #[test]
 fn silent_sensors_and_a_hung_main_loop_do_not_pass_and_the_longest_entries_fit() -> Result<()> {
     let device = Device::new(None)?;
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
     let names: Vec<String> = (0..13).map(|number| format!("{number:x>63}")).collect();
     let tags = (0..8).map(|number| format!("{number:t>16}")).collect::<Vec<_>>().join(", ");
@@ -320,7 +320,7 @@ const ACCEPTING: [(&str, &str); 4] = [
 fn a_sensor_is_critical_only_while_a_filter_rejects_its_readings() -> Result<()> {
     const MAX_AGE: Duration = Duration::from_secs(5);
     let device = Device::new(None)?;
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
     let all = [&REJECTING[..], &ACCEPTING].concat();
     let (mut sensors, mut checks) = (String::new(), String::new());

@@ -6,8 +6,8 @@ use agent_embedded::provision::{MAX_IMAGE, Settings};
 use agent_tests::{
     Result,
     c_device::run,
+    cluster::Cluster,
     sdk::{self, Partition},
-    secure_cluster::SecureCluster,
     subject::Program,
 };
 use tempfile::TempDir;
@@ -180,7 +180,7 @@ fn a_uf2_file_only_has_the_last_sector() -> Result<()> {
 
 #[test]
 fn setup_refuses_the_drive_of_a_pico_2() -> Result<()> {
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     fs::create_dir(cluster.path("drive"))?;
     fs::write(
         cluster.path("drive/INFO_UF2.TXT"),
@@ -218,7 +218,7 @@ fn firmware_in_c_is_refused_with_the_true_reason() -> Result<()> {
 
 #[test]
 fn a_picos_settings_must_fit_the_network_of_its_firmware() -> Result<()> {
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let board = Board::new(Vec::new())?;
     let drive = board.folder.path();
     fs::write(drive.join("INFO_UF2.TXT"), "Board-ID: RPI-RP2\n")?;
@@ -227,7 +227,7 @@ fn a_picos_settings_must_fit_the_network_of_its_firmware() -> Result<()> {
         ("_lictor_ethernet", Some("home"), "-DPICO_BOARD=pico_w", "this firmware uses Ethernet"),
     ] {
         board.compile("thermo.elf", &format!("_settings_start, {symbol}"))?;
-        let mut setup = cluster.command(&["device", "setup", "-chip=rp2040", "-firmware=thermo.elf", "-port=."])?;
+        let mut setup = cluster.command(&["device", "setup", "-chip=rp2040", "-firmware=thermo.elf", "-port=."]);
         setup.arg("-cluster").arg(cluster.path("cluster")).args(wifi.map(|name| format!("-wifi={name}")));
         let said = run(setup.arg("kitchen").current_dir(drive)).unwrap_err().to_string();
         assert!(said.contains(error), "{said}");
@@ -237,8 +237,7 @@ fn a_picos_settings_must_fit_the_network_of_its_firmware() -> Result<()> {
         let mut page = [0; MAX_IMAGE];
         let len = settings.encode(&mut page)?;
         fs::write(drive.join("page"), &page[..len])?;
-        let mut flash =
-            cluster.command(&["device", "flash", "-print", "-chip=rp2040", "-settings=page", "thermo.elf"])?;
+        let mut flash = cluster.command(&["device", "flash", "-print", "-chip=rp2040", "-settings=page", "thermo.elf"]);
         let output = flash.current_dir(drive).output()?;
         assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(warning), "{output:?}");
     }

@@ -13,9 +13,9 @@ use std::{
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     hardware::{Bench as _, RealBoard},
     peers::root,
-    secure_cluster::SecureCluster,
     subject::Program,
     wait,
 };
@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Flashes a board, follows its log through restarts, and prompts twice.
 fn use_board(mut board: RealBoard, state: &Path) -> Result<()> {
-    let mut cluster = SecureCluster::start(1)?;
+    let mut cluster = Cluster::secure().start()?;
     cluster.provision("board", &[])?;
     // `device flash` only needs an ELF file with this symbol.
     fs::write(state.join("firmware.c"), "int _settings_start = 1;")?;

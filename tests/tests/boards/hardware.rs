@@ -4,11 +4,11 @@ use std::path::Path;
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     ether::Switch,
     gateway::Gateway,
     hardware::{self, Bench, Outcome},
     pico::{self, Pico},
-    secure_cluster::SecureCluster,
 };
 use serde_json::json;
 
@@ -34,7 +34,7 @@ impl Bench for Emulated {
         Some(WIFI)
     }
 
-    fn flash(&mut self, _: &SecureCluster, firmware: &'static Path, image: &Path) -> Result<Vec<String>> {
+    fn flash(&mut self, _: &Cluster, firmware: &'static Path, image: &Path) -> Result<Vec<String>> {
         self.board = Some(Pico::start_on_wifi(firmware, WIFI, 5, self.switch.plug()?.1, &std::fs::read(image)?)?);
         Ok(vec![format!("emulated, near {}", WIFI.0)])
     }
@@ -62,8 +62,7 @@ fn an_emulated_board_passes_all_steps() {
     pico::install().unwrap();
     // An emulated board may answer late if the machine is busy.
     let gossip = json!({"gossip_lan": {"probe_interval": "5s", "probe_timeout": "4s"}});
-    let mut cluster = SecureCluster::create(1, &[], &gossip).unwrap();
-    cluster.enable_acls().unwrap();
+    let mut cluster = Cluster::secure().settings(gossip).start().unwrap();
     let mut bench = Emulated { board: None, switch: Switch::new(3) };
     let _gateway = Gateway::new(&bench.switch, &cluster.network).unwrap();
     let report = hardware::run(&mut bench, &cluster).unwrap();

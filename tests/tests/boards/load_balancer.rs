@@ -11,6 +11,7 @@ use std::{
 use agent_tests::{
     Result,
     c_device::run,
+    cluster::{Agent, Cluster},
     dns::{self, Record, RecordType},
     http::{list, text},
     nat::{GATEWAY, Nat, private, public},
@@ -19,7 +20,6 @@ use agent_tests::{
     process::Process,
     qemu::{Board, LM3S6965EVB, Network},
     receiver::Receiver,
-    secure_cluster::{SecureCluster, Server},
     subject::Program,
     wait,
 };
@@ -80,8 +80,7 @@ fn fail_a_server(nat: &Nat, method: &str, failure: Failure) -> Result<()> {
         "board_addresses": [format!("{}:{BOARD_PORT}", public(1))],
         "notify": {"url": receiver.url("/"), "after": "2s"},
     });
-    let mut cluster = SecureCluster::create(3, &[], &json!({"lictor": lictor}))?;
-    cluster.enable_acls()?;
+    let mut cluster = Cluster::secure().servers(3).settings(json!({"lictor": lictor})).start()?;
     let addresses = [1, 2, 3].map(|host| cluster.network.address(host));
     let _balancer = start_balancer(&cluster, method, addresses)?;
     nat.forward(public(1), BALANCER.into())?;
@@ -100,7 +99,7 @@ fn fail_a_server(nat: &Nat, method: &str, failure: Failure) -> Result<()> {
     match failure {
         Failure::Partition => filter(&format!("{outgoing} drop; ip saddr {peers} ip daddr {address} drop;"))?,
         Failure::BlockedCalls => filter(&format!("{outgoing} tcp dport {} drop;", leader.port()))?,
-        Failure::Hang => cluster.servers[lost].process.signal(Signal::STOP)?,
+        Failure::Hang => cluster.servers[lost].pause()?,
     }
     wait::until("an answer of the others", TIMEOUT, || resolves(&cluster.servers[other]))?;
     wait::holds("all boards in DNS", PAST_DEADLINE, || resolves(&cluster.servers[other]))?;
@@ -113,13 +112,13 @@ fn fail_a_server(nat: &Nat, method: &str, failure: Failure) -> Result<()> {
     }
 
     if failure == Failure::Hang {
-        cluster.servers[lost].process.signal(Signal::CONT)?;
+        cluster.servers[lost].resume()?;
     } else {
         wait::check(TcpStream::connect((address, BOARD_PORT)).is_err(), || "the port is open".into())?;
         run(Command::new("nft").arg("delete table ip cut"))?;
     }
     wait::until("the port to open again", TIMEOUT, || Ok(TcpStream::connect((address, BOARD_PORT))?))?;
-    let log = cluster.servers[other].process.log();
+    let log = cluster.servers[other].log();
     let has_logged_checks = log.contains("handshake not finished") || log.contains("unknown version");
     wait::check(!has_logged_checks, || format!("the balancer's checks are logged: {log}"))
 }
@@ -135,7 +134,7 @@ fn has_alert(receiver: &Receiver, node: &str) -> Result<()> {
     wait::check(alerts.any(|alert| text(alert, "node") == node), || format!("{messages:?}"))
 }
 
-fn start_balancer(cluster: &SecureCluster, method: &str, servers: [IpAddr; 3]) -> Result<Process> {
+fn start_balancer(cluster: &Cluster, method: &str, servers: [IpAddr; 3]) -> Result<Process> {
     let page = fs::read_to_string(root().join("docs/remote-boards.md"))?;
     let block = blocks(&page).into_iter().find(|block| block.language.as_deref() == Some("haproxy"));
     let mut config = block.ok_or("the manual has no settings for HAProxy")?.text;
@@ -156,7 +155,7 @@ fn start_balancer(cluster: &SecureCluster, method: &str, servers: [IpAddr; 3]) -
     Ok(process)
 }
 
-fn start_board(nat: &Nat, cluster: &SecureCluster, host: u8) -> Result<Board> {
+fn start_board(nat: &Nat, cluster: &Cluster, host: u8) -> Result<Board> {
     let network = json!({"address": format!("{}/24", private(host)), "gateway": GATEWAY});
     let file = format!("board-{host}.json");
     fs::write(cluster.path(&file), json!({"name": format!("board-{host}"), "network": network}).to_string())?;
@@ -164,8 +163,8 @@ fn start_board(nat: &Nat, cluster: &SecureCluster, host: u8) -> Result<Board> {
     Ok(Board::start_with_page(&LM3S6965EVB, host, Network::Cable(nat.lan.plug()?.1), &image))
 }
 
-fn resolves(server: &Server) -> Result<()> {
-    let records = dns::ask(server.dns, "thermo.service.consul", RecordType::A)?.records;
+fn resolves(server: &Agent) -> Result<()> {
+    let records = dns::ask(server.dns(), "thermo.service.consul", RecordType::A)?.records;
     let found: BTreeSet<Ipv4Addr> =
         records.into_iter().filter_map(|record| if let Record::A(ip) = record { Some(ip) } else { None }).collect();
     wait::check(found == HOSTS.map(private).into(), || format!("DNS has {found:?}"))

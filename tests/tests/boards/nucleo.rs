@@ -4,6 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::Status,
     dns::{self, Record, RecordType},
     ether::Switch,
@@ -13,7 +14,6 @@ use agent_tests::{
     http::text,
     nucleo::{self, Nucleo},
     releases::{Fault, Owner, spoil},
-    secure_cluster::SecureCluster,
     skip, wait,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -27,7 +27,7 @@ const NUMBER: u8 = 5;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 struct Site {
-    cluster: SecureCluster,
+    cluster: Cluster,
     owner: Owner,
     gateway: Gateway,
     switch: Switch,
@@ -40,7 +40,7 @@ impl Site {
         }
         // An emulated board may answer late if the machine is busy.
         let gossip = json!({"gossip_lan": {"probe_interval": "5s", "probe_timeout": "4s"}});
-        let (mut cluster, switch) = (SecureCluster::create(1, &[], &gossip)?, Switch::new(3));
+        let (mut cluster, switch) = (Cluster::secure().settings(gossip).before_acl_enable().start()?, Switch::new(3));
         cluster.enable_acls()?;
         Ok(Site { gateway: Gateway::new(&switch, &cluster.network)?, owner: Owner::new()?, cluster, switch })
     }
@@ -143,7 +143,7 @@ impl Bench for Emulated<'_> {
         None
     }
 
-    fn flash(&mut self, _: &SecureCluster, firmware: &'static Path, image: &Path) -> Result<Vec<String>> {
+    fn flash(&mut self, _: &Cluster, firmware: &'static Path, image: &Path) -> Result<Vec<String>> {
         self.board = Some(self.site.board(firmware, &fs::read(image)?, &[])?);
         Ok(vec!["emulated by Renode".to_owned()])
     }

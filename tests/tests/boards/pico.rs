@@ -56,7 +56,7 @@ struct Site {
 
 impl Site {
     fn start() -> Result<Self> {
-        let network = ports::Network::free(2)?;
+        let network = ports::Network::free()?;
         let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({ "encrypt": KEY }))?;
         server.ready()?;
         let switch = Switch::new(3);
@@ -215,7 +215,7 @@ fn follows_new_keys() -> Result<()> {
     let mut board = site.board(NUMBER)?;
     site.is_well(NUMBER)?;
     for change in [format!("-install={NEW_KEY}"), format!("-use={NEW_KEY}"), format!("-remove={KEY}")] {
-        site.server.command("keyring", &[&change])?;
+        site.server.cli().run(&["keyring", &change])?;
     }
     // The key must be in flash before the power fails.
     board.skip(Duration::from_secs(60))?;

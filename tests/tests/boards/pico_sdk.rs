@@ -12,13 +12,13 @@ use std::{
 use agent_tests::{
     Result,
     c_device::{KEY, TIMEOUT, run, source},
+    cluster::Cluster,
     ether::Switch,
     gateway::Gateway,
     http::list,
     peers::root,
     pico::{self, Pico},
     sdk::{Project, Thermo},
-    secure_cluster::SecureCluster,
     wait,
 };
 use serde_json::json;
@@ -59,7 +59,7 @@ fn build(project: &Project, board: &str) -> Result<()> {
 /// A cluster, the board's network, and the drive that the board shows while BOOTSEL is held.
 struct Desk {
     project: Project,
-    cluster: SecureCluster,
+    cluster: Cluster,
     switch: Switch,
     gateway: Gateway,
 }
@@ -70,7 +70,7 @@ impl Desk {
         pico::install()?;
         build(&project, "pico")?;
         // The emulator needs seconds for a handshake, in which the board answers no probe.
-        let cluster = SecureCluster::set_up(&json!({ "gossip_lan": { "suspicion_mult": 60 } }))?;
+        let cluster = Cluster::set_up().settings(json!({ "gossip_lan": { "suspicion_mult": 60 } })).start()?;
         let switch = Switch::new(3);
         let gateway = Gateway::new(&switch, &cluster.network)?;
         // lwIP counts leases in minutes.
@@ -109,7 +109,7 @@ fn does_everything(thermo: &Thermo<'_>, board: &Pico, start: u32) -> Result<()> 
     thermo.has_logged(&["INFO the limit is 20", "-- reset --"])
 }
 
-fn rotate_the_key(cluster: &SecureCluster) -> Result<()> {
+fn rotate_the_key(cluster: &Cluster) -> Result<()> {
     let rings = wait::until("the keys", TIMEOUT, || cluster.get("/v1/operator/keyring"))?;
     let old = rings[0]["Keys"].as_object().and_then(|keys| keys.keys().next()).ok_or("there is no key")?;
     for (action, key) in [("install", KEY), ("use", KEY), ("remove", old)] {

@@ -13,6 +13,7 @@ use std::{
 use agent_embedded::provision::{MAX_IMAGE, MoreSettings, Settings, Wifi};
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
     dns::{self, RecordType},
     ether::Switch,
@@ -23,7 +24,6 @@ use agent_tests::{
     ports,
     releases::Owner,
     scenario::{KEY, KEY_BYTES},
-    secure_cluster::SecureCluster,
     subject::{self, Program},
     wait,
 };
@@ -58,7 +58,7 @@ struct Site {
 
 impl Site {
     fn start(program: Program) -> Result<Self> {
-        let network = ports::Network::free(2)?;
+        let network = ports::Network::free()?;
         let mut server = Agent::start(network, 1, program, Role::Server(1), &json!({ "encrypt": KEY }))?;
         server.ready()?;
         let switch = Switch::new(3);
@@ -364,7 +364,7 @@ fn firmware_and_settings_from_afar_stay_if_the_board_is_a_member() {
 
 /// The board joins the cluster of `cluster create`, and takes an OTA update. A listener sees no token, call or firmware.
 fn is_updated_through_the_channel() -> Result<()> {
-    let (cluster, owner, switch) = (SecureCluster::start(1)?, Owner::new()?, Switch::new(3));
+    let (cluster, owner, switch) = (Cluster::secure().start()?, Owner::new()?, Switch::new(3));
     let _gateway = Gateway::new(&switch, &cluster.network)?;
     switch.start_recording();
     std::fs::write(cluster.path("password"), WIFI.1)?;

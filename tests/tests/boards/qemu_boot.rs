@@ -17,7 +17,7 @@ fn every_board_starts_again_after_reset() {
 }
 
 fn starts_again_after_reset(model: &'static Model) {
-    let to_board = Forward::new(&ports::Network::free(1).expect("a free network"), 1);
+    let to_board = Forward::new(&ports::Network::free().expect("a free network"), 1);
     let settings = Settings { node_name: "north", ..Settings::default() };
     let board = Board::start_model(model, 3, Network::Forward(to_board), &settings);
     board.wait_for("agent north up", START_TIMEOUT);
@@ -33,7 +33,7 @@ fn a_watchdog_restarts_a_board_that_hangs() {
     std::thread::scope(|scope| {
         for model in [&LM3S6965EVB, &MPS2_AN386] {
             scope.spawn(|| {
-                let to_board = Forward::new(&ports::Network::free(1).expect("a free network"), 1);
+                let to_board = Forward::new(&ports::Network::free().expect("a free network"), 1);
                 let settings = Settings { node_name: "north", ..Settings::default() };
                 let board = Board::start_model(model, 4, Network::Forward(to_board), &settings);
                 board.wait_for("agent north up", START_TIMEOUT);

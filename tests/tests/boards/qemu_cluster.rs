@@ -28,7 +28,7 @@ fn hostile_bytes_and_a_dead_leader_leave_the_board_alone() {
 }
 
 fn run() -> Result<()> {
-    let network = ports::Network::free(4)?;
+    let network = ports::Network::free()?;
     let mut servers = Vec::new();
     for host in 1..=3 {
         servers.push(Agent::start(network, host, Program::Lictor, Role::Server(3), &json!({}))?);

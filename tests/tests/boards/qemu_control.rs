@@ -5,12 +5,12 @@ use std::{fs, time::Duration};
 use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
+    cluster::Cluster,
     ether::Switch,
     gateway::Gateway,
     peers::root,
     process::Process,
     qemu::{Board, LM3S6965EVB, MPS2_AN386, Model, Network, RISCV32_VIRT, WITHOUT_GOSSIP},
-    secure_cluster::SecureCluster,
     subject, wait,
 };
 
@@ -18,7 +18,7 @@ use agent_tests::{
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Waits until a board has registered a start that `is_it`, and returns that.
-fn start(cluster: &SecureCluster, name: &str, is_it: impl Fn(&str) -> bool) -> Result<String> {
+fn start(cluster: &Cluster, name: &str, is_it: impl Fn(&str) -> bool) -> Result<String> {
     wait::until(&format!("the start of {name}"), TIMEOUT, || {
         cluster.shows_check(name, "serfHealth", "passing")?;
         let node = cluster.get(&format!("/v1/catalog/node/{name}"))?;
@@ -33,13 +33,13 @@ fn elf(model: &'static Model) -> Result<String> {
     Ok(format!("-elf={}", model.firmware().display()))
 }
 
-fn refusal(cluster: &SecureCluster, args: &[&str], cause: &str) -> Result<()> {
+fn refusal(cluster: &Cluster, args: &[&str], cause: &str) -> Result<()> {
     let said = cluster.manage(args).map_or_else(|error| error.to_string(), |said| format!("it succeeded: {said}"));
     wait::check(said.contains(cause) && !said.starts_with("it succeeded"), || format!("{args:?}: {said}"))
 }
 
 /// Makes a board in its first start panic, and reads what it has logged before.
-fn shows_a_panic(cluster: &SecureCluster, board: &Board, model: &'static Model, name: &str) -> Result<()> {
+fn shows_a_panic(cluster: &Cluster, board: &Board, model: &'static Model, name: &str) -> Result<()> {
     board.say("last-words");
     board.say("panic");
     let source = fs::read_to_string(root().join("boards/shared/src/commands.rs"))?;
@@ -52,7 +52,7 @@ fn shows_a_panic(cluster: &SecureCluster, board: &Board, model: &'static Model, 
     wait::check(found[0].is_some() && found.is_sorted(), || log)
 }
 
-fn restarts_once(cluster: &SecureCluster, name: &str) -> Result<()> {
+fn restarts_once(cluster: &Cluster, name: &str) -> Result<()> {
     let before = start(cluster, name, |_| true)?;
     let said = cluster.manage(&["device", "restart", name])?;
     wait::check(said.contains("has restarted") && !said.contains("Warning"), || said)?;
@@ -64,8 +64,8 @@ fn restarts_once(cluster: &SecureCluster, name: &str) -> Result<()> {
 
 #[test]
 fn a_board_restarts_blinks_and_shows_its_log_from_before_a_panic() -> Result<()> {
-    let cluster = SecureCluster::start(1)?;
-    let board = cluster.start_board(&MPS2_AN386, "oven", 2)?;
+    let cluster = Cluster::secure().start()?;
+    let board = cluster.add_board(&MPS2_AN386, "oven")?;
     start(&cluster, "oven", |start| start == "1 unknown")?;
 
     let page = fs::read(cluster.path("oven.img"))?;
@@ -79,7 +79,7 @@ fn a_board_restarts_blinks_and_shows_its_log_from_before_a_panic() -> Result<()>
 
     shows_a_panic(&cluster, &board, &MPS2_AN386, "oven")?;
 
-    let mut follow = cluster.command(&["device", "logs", "-cluster=cluster", "-follow", &elf(&MPS2_AN386)?, "oven"])?;
+    let mut follow = cluster.command(&["device", "logs", "-cluster=cluster", "-follow", &elf(&MPS2_AN386)?, "oven"]);
     follow.env_remove("CONSUL_HTTP_TOKEN");
     let follower = Process::start("the command", follow, &cluster.path("followed"))?;
     let follows =
@@ -104,7 +104,7 @@ fn a_board_restarts_blinks_and_shows_its_log_from_before_a_panic() -> Result<()>
 #[test]
 #[ignore = "it starts three servers and six boards"]
 fn every_firmware_obeys_with_and_without_gossip_in_a_cluster_of_three() -> Result<()> {
-    let cluster = SecureCluster::start(3)?;
+    let cluster = Cluster::secure().servers(3).start()?;
     let switch = Switch::new(3);
     let _gateway = Gateway::new(&switch, &cluster.network)?;
     let remote = |model, name: &str, number| -> Result<Board> {
@@ -112,8 +112,8 @@ fn every_firmware_obeys_with_and_without_gossip_in_a_cluster_of_three() -> Resul
         Ok(Board::start_with_page(model, number, Network::Cable(switch.plug()?.1), &image))
     };
     let boards = [
-        ("riscv", cluster.start_board(&RISCV32_VIRT, "riscv", 4)?),
-        ("small", cluster.start_board(&LM3S6965EVB, "small", 5)?),
+        ("riscv", cluster.add_board(&RISCV32_VIRT, "riscv")?),
+        ("small", cluster.add_board(&LM3S6965EVB, "small")?),
         ("remote-mps2", remote(&MPS2_AN386, "remote-mps2", 6)?),
         ("remote-riscv", remote(&RISCV32_VIRT, "remote-riscv", 7)?),
         ("remote-small", remote(&LM3S6965EVB, "remote-small", 8)?),

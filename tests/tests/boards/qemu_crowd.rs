@@ -31,7 +31,7 @@ const CROWD: u32 = 200;
 const BOARD: &str = "board-crowd";
 
 fn run(model: &'static Model, encrypted: bool) -> Result<()> {
-    let network = ports::Network::free(3)?;
+    let network = ports::Network::free()?;
     let serf = Serf::start(network, 1, "serf", encrypted.then_some(KEY))?;
     invite(serf.gossip, network.address(2), encrypted)?;
     wait::until("the crowd in the real agent's list", SETTLE_TIMEOUT, || serf.sees("crowd-199", "alive"))?;
@@ -92,7 +92,7 @@ fn invite(agent: SocketAddr, ip: std::net::IpAddr, encrypted: bool) -> Result<()
 
 /// Restarts a real server among `count` boards. It rejoins through one member of its Serf snapshot.
 fn rejoin(count: u8) -> Result<()> {
-    let network = ports::Network::free(1 + count)?;
+    let network = ports::Network::free()?;
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({ "encrypt": KEY }))?;
     server.ready()?;
     let seed = server.gossip().to_string();

@@ -60,7 +60,7 @@ fn a_blank_board_is_given_settings_by_its_port() {
 }
 
 fn is_given_settings(model: &'static Model) {
-    let forward = Forward::new(&ports::Network::free(1).unwrap(), 1);
+    let forward = Forward::new(&ports::Network::free().unwrap(), 1);
     let mut board = Board::start_with_page(model, 8, Network::Forward(forward), &[]);
     board.wait_for("waiting for settings on the serial port", START_TIMEOUT);
     let mut port = UnixStream::connect(board.serial_path()).unwrap();
@@ -109,7 +109,7 @@ fn joined(number: u8, network: &ports::Network, host: u8, settings: &Settings<'_
 /// After a power cut the board continues where it was. It is alive again without having to refute its death, and it
 /// has the key that the cluster has changed to meanwhile.
 fn remembers() -> Result<()> {
-    let network = ports::Network::free(2)?;
+    let network = ports::Network::free()?;
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({ "encrypt": KEY }))?;
     server.ready()?;
     let mut settings = Settings { node_name: "board-kept", ..Settings::default() };
@@ -148,7 +148,7 @@ fn power_cut_and_back_it_goes_on_where_it_was() {
 /// alone. Both are in the catalog, with their type and their state. A third board has the node id of the first one in
 /// its settings, and logs the conflict.
 fn reports() -> Result<()> {
-    let network = ports::Network::free(4)?;
+    let network = ports::Network::free()?;
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({}))?;
     server.ready()?;
     let seed = server.gossip().to_string();

@@ -136,7 +136,7 @@ fn measure(door: SocketAddr) -> Result<()> {
 }
 
 fn run() -> Result<()> {
-    let forward = Forward::new(&ports::Network::free(1)?, 1);
+    let forward = Forward::new(&ports::Network::free()?, 1);
     let settings = Settings { node_name: BOARD, ..Settings::default() };
     let board = Board::start(4, Network::Forward(forward), &settings);
     board.wait_for("agent board-names up", START_TIMEOUT);

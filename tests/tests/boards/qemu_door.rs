@@ -23,7 +23,7 @@ fn finds(server: SocketAddr, count: usize) -> Result<()> {
 }
 
 fn run() -> Result<()> {
-    let network = ports::Network::free(2)?;
+    let network = ports::Network::free()?;
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({}))?;
     server.ready()?;
     let (forward, seed) = (Forward::new(&network, 2), server.gossip().to_string());

@@ -32,7 +32,7 @@ struct Alone {
 
 impl Alone {
     fn start(page: &[u8]) -> Result<Self> {
-        let forward = Forward::new(&ports::Network::free(1)?, 1);
+        let forward = Forward::new(&ports::Network::free()?, 1);
         Ok(Alone { board: Board::start_with_page(&LM3S6965EVB, 6, Network::Forward(forward), page), forward })
     }
 

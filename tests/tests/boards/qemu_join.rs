@@ -41,7 +41,7 @@ struct Trio {
 
 impl Trio {
     fn start(model: &'static Model, name: &str, encrypted: bool) -> Result<Self> {
-        let network = ports::Network::free(3)?;
+        let network = ports::Network::free()?;
         let settings = if encrypted { json!({ "encrypt": KEY }) } else { json!({}) };
         let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &settings)?;
         let mut client = Agent::start(network, 2, Program::Consul, Role::Client(1), &settings)?;
@@ -225,7 +225,7 @@ fn encrypted() -> Result<()> {
 
 /// A user event of a real agent and a key of the real store reach the firmware.
 fn hears_what_it_is_told(trio: &Trio) -> Result<()> {
-    trio.client.command("event", &["-name=warmer", "payload"])?;
+    trio.client.cli().run("event -name=warmer payload")?;
     trio.board.wait_for("event consul:event:warmer", SETTLE_TIMEOUT);
     if trio.model.name != RISCV32_VIRT.name {
         // The other boards have no room for the connection that watches a key.

@@ -48,7 +48,7 @@ struct Site {
 
 impl Site {
     fn start() -> Result<Self> {
-        let network = ports::Network::free(4)?;
+        let network = ports::Network::free()?;
         let settings = json!({
             "encrypt": KEY, "leave_on_terminate": true, "autopilot": { "server_stabilization_time": "200ms" },
         });
@@ -175,7 +175,7 @@ fn power_without_its_seed(site: &mut Site) -> Result<()> {
     // the server is the first one.
     let kept = [&[0][..], &address.octets(), &server.gossip().port().to_le_bytes()].concat();
     // The list alone is written only once an hour, but an event causes a write at once.
-    server.command("event", &["-name=written"])?;
+    server.cli().run("event -name=written")?;
     wait::until("the new server in flash", SETTLE_TIMEOUT, || {
         wait::check(site.board.flash().windows(kept.len()).any(|bytes| bytes == kept), || "it is not there".into())
     })?;

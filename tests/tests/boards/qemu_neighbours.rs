@@ -10,10 +10,10 @@ use std::{
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     ether::Switch,
     gateway::Gateway,
     qemu::{Board, LM3S6965EVB, MPS2_AN386, Network, RISCV32_VIRT},
-    secure_cluster::SecureCluster,
     wait,
 };
 use serde_json::json;
@@ -26,7 +26,7 @@ const CHECKERS: [&str; 2] = ["remote", "member"];
 
 #[test]
 fn dead_neighbours_cost_only_their_own_checks() -> Result<()> {
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let switch = Switch::new(3);
     let gateway = Gateway::new(&switch, &cluster.network)?;
     gateway.set_lease(Duration::from_secs(3600));

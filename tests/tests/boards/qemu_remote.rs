@@ -5,12 +5,12 @@ use std::time::Duration;
 use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::{SETTLE_TIMEOUT, Status},
     dns::{self, Record, RecordType},
     ether::Switch,
     gateway::Gateway,
     qemu::{Board, MODELS, Network, WITHOUT_GOSSIP},
-    secure_cluster::SecureCluster,
     wait,
 };
 
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 
 #[test]
 fn all_firmware_registers_without_gossip_and_outlives_a_restart_of_the_server() -> Result<()> {
-    let mut cluster = SecureCluster::start(1)?;
+    let mut cluster = Cluster::secure().start()?;
     let switch = Switch::new(3);
     switch.start_recording();
     let gateway = Gateway::new(&switch, &cluster.network)?;
@@ -31,7 +31,7 @@ fn all_firmware_registers_without_gossip_and_outlives_a_restart_of_the_server() 
     }
     let image = cluster.provision("door-1", &["-remote", "-service=door"])?;
     let small = Board::start_with_page(&WITHOUT_GOSSIP, 4, Network::Cable(switch.plug()?.1), &image);
-    let server = cluster.servers[0].dns;
+    let server = cluster.servers[0].dns();
     let finds = |service: &str, numbers: &[u8]| {
         wait::until(service, TIMEOUT, || {
             let records = dns::ask(server, &format!("{service}.service.consul"), RecordType::A)?.records;

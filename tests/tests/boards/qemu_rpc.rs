@@ -74,7 +74,7 @@ fn mends_the_catalog(server: &Agent, name: &str) -> Result<()> {
 }
 
 fn with_access_lists() -> Result<()> {
-    let network = ports::Network::free(3)?;
+    let network = ports::Network::free()?;
     // Requests of the test use the server's own token. Without a token, nothing is allowed.
     let tokens = json!({ "master": TOKEN, "agent": TOKEN, "default": TOKEN });
     let settings = json!({ "acl": { "enabled": true, "default_policy": "deny", "tokens": tokens } });
@@ -88,7 +88,7 @@ fn with_access_lists() -> Result<()> {
 }
 
 fn with_our_server() -> Result<()> {
-    let network = ports::Network::free(2)?;
+    let network = ports::Network::free()?;
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({}))?;
     server.ready()?;
     let _board = board(2, "guest", "", &server);

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use agent_embedded::provision::{MAX_IMAGE, MoreSettings, NodeMeta, Settings};
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::{SETTLE_TIMEOUT, Status},
     dns::{self, Record, RecordType},
     ether::Switch,
     gateway::Gateway,
     http::{list, text},
     qemu::{self, Board, LM3S6965EVB, MODELS, Model},
-    secure_cluster::SecureCluster,
     wait, watch_time,
 };
 use serde_json::json;
@@ -23,13 +23,13 @@ const CALLS: [&str; 3] = ["ServiceMethod", "Catalog.", "celsius"];
 
 /// The cluster, and a network for boards whose frames are recorded.
 struct Site {
-    cluster: SecureCluster,
+    cluster: Cluster,
     switch: Switch,
     gateway: Gateway,
 }
 
 impl Site {
-    fn new(cluster: SecureCluster) -> Result<Self> {
+    fn new(cluster: Cluster) -> Result<Self> {
         let switch = Switch::new(3);
         switch.start_recording();
         Ok(Site { gateway: Gateway::new(&switch, &cluster.network)?, cluster, switch })
@@ -83,7 +83,7 @@ fn older(image: &[u8], token: &str) -> Result<Vec<u8>> {
 }
 
 fn registers() -> Result<()> {
-    let site = Site::new(SecureCluster::start(1)?)?;
+    let site = Site::new(Cluster::secure().start()?)?;
     let note = "x".repeat(NodeMeta::MAX_TEXT - "roomKüchenote".len());
     let (mut boards, longest) = (Vec::new(), format!("-node-meta=note:{note}"));
     for (number, model) in (1..).zip(MODELS) {
@@ -98,7 +98,7 @@ fn registers() -> Result<()> {
         })?;
     }
     // The smallest board finds the others, through the channel, and so do the servers.
-    for dns in [site.cluster.servers[0].dns, (site.gateway.address_of(1), 8600).into()] {
+    for dns in [site.cluster.servers[0].dns(), (site.gateway.address_of(1), 8600).into()] {
         wait::until("the service in DNS", SETTLE_TIMEOUT, || {
             let answer = dns::ask(dns, "thermo.service.consul", RecordType::A)?;
             let has = |number| answer.records.contains(&Record::A(site.gateway.address_of(number)));
@@ -128,8 +128,7 @@ fn boards_register_and_their_traffic_has_no_token_and_no_call() {
 
 fn keeps_older_settings() -> Result<()> {
     let mut cluster =
-        SecureCluster::create(1, &[], &json!({ "verify_incoming": false, "verify_incoming_rpc": false }))?;
-    cluster.enable_acls()?;
+        Cluster::secure().settings(json!({ "verify_incoming": false, "verify_incoming_rpc": false })).start()?;
     let mut site = Site::new(cluster)?;
     let image = site.cluster.provision("oven", &[])?;
     let token = token_of(&image)?;
@@ -164,15 +163,15 @@ fn older_settings_work_as_before_and_get_the_channel_with_the_role() {
 }
 
 fn reconnect(count: u8) -> Result<()> {
-    let mut site = Site::new(SecureCluster::start(3)?)?;
+    let mut site = Site::new(Cluster::secure().servers(3).start()?)?;
     let names: Vec<String> = (1..=count).map(|number| format!("board-{number}")).collect();
-    let start = |(number, name): (u8, &String)| site.cluster.start_board(&LM3S6965EVB, name, number);
+    let start = |(number, name): (u8, &String)| site.cluster.add_board(&LM3S6965EVB, name);
     let mut boards = (4..).zip(&names).map(start).collect::<Result<Vec<_>>>()?;
     names.iter().try_for_each(|name| site.shows_check(name, "passing"))?;
 
-    site.cluster.servers.iter_mut().try_for_each(|server| server.stop())?;
+    site.cluster.servers.iter_mut().try_for_each(|server| server.terminate().map(drop))?;
     boards.iter_mut().for_each(|board| board.set_sensor(345));
-    site.cluster.servers.iter_mut().try_for_each(|server| server.start())?;
+    site.cluster.servers.iter_mut().try_for_each(|server| server.restart())?;
     site.cluster.ready()?;
     let restarted = Instant::now();
     names.iter().try_for_each(|name| site.shows_check(name, "warning"))?;
@@ -185,7 +184,7 @@ fn reconnect(count: u8) -> Result<()> {
         wait::check(!by_board, || format!("a board has missed {name}"))?;
     }
     for server in &site.cluster.servers {
-        let log = server.process.log();
+        let log = server.log();
         wait::check(log.contains("EventMemberJoin: board-") && !log.contains("EventMemberFailed: board-"), || {
             log.clone()
         })?;
@@ -201,15 +200,15 @@ fn boards_reconnect_together_after_all_servers_have_restarted() {
 }
 
 fn keeps_dead_boards() -> Result<()> {
-    let mut site = Site::new(SecureCluster::start(1)?)?;
+    let mut site = Site::new(Cluster::secure().start()?)?;
     let names = ["live", "oven", "fridge"];
-    let start = |(number, name)| site.cluster.start_board(&LM3S6965EVB, name, number);
+    let start = |(number, name)| site.cluster.add_board(&LM3S6965EVB, name);
     let mut boards = (2..).zip(names).map(start).collect::<Result<Vec<_>>>()?;
     names.iter().try_for_each(|name| site.shows_check(name, "passing"))?;
 
-    site.cluster.servers[0].stop()?;
+    site.cluster.servers[0].terminate()?;
     boards.truncate(1);
-    site.cluster.servers[0].start()?;
+    site.cluster.servers[0].restart()?;
     site.cluster.ready()?;
     let statuses = || -> Result<String> {
         let listed: serde_json::Value =
@@ -237,7 +236,7 @@ fn boards_that_are_off_during_a_restart_are_missing_until_they_are_removed() {
 
 /// The firmware of the 64 KB board finds a service, another instance after a failure, and the last one without a server.
 fn find_broker() -> Result<()> {
-    let mut site = Site::new(SecureCluster::start(1)?)?;
+    let mut site = Site::new(Cluster::secure().start()?)?;
     let board = site.start(&qemu::WITH_DOOR, 1, &site.cluster.provision("oven", &[])?)?;
     site.shows_check("oven", "passing")?;
     let finds = |wanted: &str| {
@@ -261,7 +260,7 @@ fn find_broker() -> Result<()> {
     }
     // The board has memory for one look-up, which this query takes.
     dns::ask((site.gateway.address_of(1), 8600).into(), "consul.service.consul", RecordType::A)?;
-    site.cluster.servers[0].process.kill()?;
+    site.cluster.servers[0].kill()?;
     finds("at 10.1.1.2:1883, stale: true")?;
     let (used, room) = (board.stack_high_water(), board.stack_room());
     wait::check(used < room, || format!("the stack has {room} bytes, and {used} were used"))
@@ -275,10 +274,9 @@ fn firmware_finds_a_service_also_without_a_server() {
 /// The steps of "If a board is lost" in `SECURITY.md`.
 #[test]
 fn a_lost_board_is_locked_out_and_commands_warn_while_it_is_connected() -> Result<()> {
-    let site = Site::new(SecureCluster::start(1)?)?;
+    let site = Site::new(Cluster::secure().start()?)?;
     let cluster = &site.cluster;
-    let (mut lost, mut kept) =
-        (cluster.start_board(&LM3S6965EVB, "oven", 2)?, cluster.start_board(&LM3S6965EVB, "hall", 3)?);
+    let (mut lost, mut kept) = (cluster.add_board(&LM3S6965EVB, "oven")?, cluster.add_board(&LM3S6965EVB, "hall")?);
     ["oven", "hall"].iter().try_for_each(|name| site.shows_check(name, "passing"))?;
     let remove = || cluster.run(&["device", "remove", "-cluster=cluster", "oven"]);
     let keyring = |action: &str, key: &str| cluster.manage(&["keyring", &format!("-{action}={}", key.trim())]);
@@ -307,7 +305,7 @@ fn a_lost_board_is_locked_out_and_commands_warn_while_it_is_connected() -> Resul
     let (image, forward) = (std::fs::read(cluster.path("oven.img"))?, qemu::Forward::new(&cluster.network, 2));
     let _thief = Board::start_with_page(&LM3S6965EVB, 2, qemu::Network::Forward(forward), &image);
     wait::until("the refusal", SETTLE_TIMEOUT, || {
-        let log = cluster.servers[0].process.log();
+        let log = cluster.servers[0].log();
         wait::check(log.contains("cannot be decrypted"), || log)
     })?;
     assert!(cluster.sees("oven", Status::Alive).is_err());
@@ -317,9 +315,9 @@ fn a_lost_board_is_locked_out_and_commands_warn_while_it_is_connected() -> Resul
 
 #[test]
 fn a_board_with_a_new_address_returns_to_dns() -> Result<()> {
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     for host in [2, 3] {
-        let _board = cluster.start_board(&LM3S6965EVB, "oven", host)?;
+        let _board = cluster.add_board(&LM3S6965EVB, "oven")?;
         wait::until("the board at its address", RETRY_TIMEOUT, || {
             let found = cluster.get("/v1/health/service/thermo?passing")?;
             wait::check(found[0]["Node"]["Address"] == json!(cluster.network.address(host)), || found.to_string())
@@ -331,7 +329,7 @@ fn a_board_with_a_new_address_returns_to_dns() -> Result<()> {
 /// Three servers, and the smallest board with its default and its tiny firmware.
 fn idles() -> Result<()> {
     const SPAN: Duration = Duration::from_secs(120);
-    let site = Site::new(SecureCluster::start(3)?)?;
+    let site = Site::new(Cluster::secure().servers(3).start()?)?;
     site.gateway.set_lease(Duration::from_secs(3600));
     let tiny = site.start(&qemu::TINY, 1, &site.cluster.provision("tiny", &[])?)?;
     let default = site.start(&LM3S6965EVB, 2, &site.cluster.provision("default", &[])?)?;

@@ -34,7 +34,7 @@ fn has_stack_left(board: &Board) -> Result<()> {
 }
 
 fn is_a_member() -> Result<()> {
-    let network = ports::Network::free(2)?;
+    let network = ports::Network::free()?;
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({ "encrypt": KEY }))?;
     server.ready()?;
     let (forward, seed) = (Forward::new(&network, 2), server.gossip().to_string());
@@ -60,7 +60,7 @@ fn is_a_member() -> Result<()> {
 }
 
 fn starts_and_joins() -> Result<()> {
-    let network = ports::Network::free(2)?;
+    let network = ports::Network::free()?;
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({}))?;
     server.ready()?;
     let (forward, seed) = (Forward::new(&network, 2), server.gossip().to_string());

@@ -97,7 +97,7 @@ pub fn today() -> u64 {
 /// There are one server and four boards. One board has the right credentials, and three must not trust the server.
 fn trusts_its_server_alone() -> Result<()> {
     let (ours, other) = (Authority::new()?, Authority::new()?);
-    let network = ports::Network::free(5)?;
+    let network = ports::Network::free()?;
     let settings = json!({
         "encrypt": KEY, "verify_incoming": true, "verify_outgoing": true, "ca_file": ours.path("consul-agent-ca.pem"),
         "cert_file": ours.path("dc1-server-consul-0.pem"), "key_file": ours.path("dc1-server-consul-0-key.pem"),
@@ -152,7 +152,7 @@ fn trusts_its_server_alone() -> Result<()> {
 /// `device policy`.
 fn registers_where_everything_is_refused() -> Result<()> {
     const MANAGEMENT: &str = "c5f2a2a0-5a52-4b0b-8b43-0f5f3c1d2e10";
-    let (authority, network) = (Authority::new()?, ports::Network::free(2)?);
+    let (authority, network) = (Authority::new()?, ports::Network::free()?);
     let settings = json!({
         "encrypt": KEY, "ca_file": authority.path("consul-agent-ca.pem"),
         "cert_file": authority.path("dc1-server-consul-0.pem"), "key_file": authority.path("dc1-server-consul-0-key.pem"),
@@ -283,7 +283,7 @@ fn answers_meanwhile(door: SocketAddr, turn: &AtomicU8) -> Result<()> {
 
 /// A member claims to be a server, and OpenSSL is at its port, so the board's first call arrives there.
 fn openssl_understands_it() -> Result<()> {
-    let (authority, network) = (Authority::new()?, ports::Network::free(2)?);
+    let (authority, network) = (Authority::new()?, ports::Network::free()?);
     let port = network.ports.server.to_string();
     let behind = (network.address(1), network.ports.dns).into();
     let openssl = OpenSsl::start(behind, &authority)?;

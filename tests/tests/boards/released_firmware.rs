@@ -25,7 +25,7 @@ const RELEASE: &str = "d5220004";
 fn update_old_board() -> Result<()> {
     pico::install()?;
     let old = released::firmware(&released::sources(RELEASE, RELEASE)?, pico::NAME)?;
-    let network = ports::Network::free(2)?;
+    let network = ports::Network::free()?;
     let settings = json!({"encrypt": KEY, "gossip_lan": {"probe_interval": "3s", "probe_timeout": "2s"}});
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &settings)?;
     server.ready()?;

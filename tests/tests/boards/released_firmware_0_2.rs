@@ -11,6 +11,7 @@ use std::{
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     dns::{self, Record, RecordType},
     ether::Switch,
     firmware,
@@ -19,7 +20,6 @@ use agent_tests::{
     pico::{self, Pico},
     released::{self, Release, V0_2},
     releases::Owner,
-    secure_cluster::SecureCluster,
     subject::{self, Program},
     wait,
 };
@@ -37,7 +37,7 @@ struct Site {
     /// How the board is provisioned.
     flags: Vec<String>,
     owner: Owner,
-    cluster: SecureCluster,
+    cluster: Cluster,
     gateway: Gateway,
     _switch: Switch,
 }
@@ -56,7 +56,7 @@ fn old_firmware(release: Release) -> Result<&'static Path> {
 impl Site {
     /// Starts a server and a board, with nothing but that release.
     fn start(release: Release, firmware: &'static Path, flags: &[&str]) -> Result<Self> {
-        let mut cluster = SecureCluster::start_program(&release.program()?, 1)?;
+        let mut cluster = Cluster::secure().release(&release.program()?).start()?;
         // An emulated board may answer late if the machine is busy.
         cluster.servers[0].set(&json!({"gossip_lan": {"probe_interval": "3s", "probe_timeout": "2s"}}))?;
         cluster.servers[0].set(&json!({"limits": {"rpc_handshake_timeout": "60s"}}))?;
@@ -119,7 +119,7 @@ impl Site {
 
     fn is_at_the_site(&self) -> Result<()> {
         wait::until("the board at its site", TIMEOUT, || {
-            let answer = dns::ask(self.cluster.servers[0].dns, "thermo.service.acme.site.consul", RecordType::A)?;
+            let answer = dns::ask(self.cluster.servers[0].dns(), "thermo.service.acme.site.consul", RecordType::A)?;
             let is_it = answer.records == [Record::A(self.gateway.address_of(NUMBER))];
             wait::check(is_it, || format!("{:?}", answer.records))
         })

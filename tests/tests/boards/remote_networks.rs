@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fs, net::Ipv4Addr, path::Path, process::Command
 use agent_tests::{
     Result,
     c_device::{Device, source},
+    cluster::Cluster,
     dns::{self, Record, RecordType},
     ether::Conditions,
     http::{list, text},
@@ -13,7 +14,6 @@ use agent_tests::{
     process::Process,
     qemu::{Board, LM3S6965EVB, Network},
     releases::{Fault, Owner, faulty_firmware},
-    secure_cluster::SecureCluster,
     subject::Program,
     wait,
 };
@@ -37,7 +37,7 @@ const PICO: Host = ("pico", 12);
 
 struct Site<'a> {
     nat: &'a Nat,
-    cluster: SecureCluster,
+    cluster: Cluster,
 }
 
 /// A board in QEMU, and one in C.
@@ -54,8 +54,7 @@ fn with_site(servers: u8, test: impl FnOnce(&mut Site<'_>) -> Result<()> + Send)
     let run = || {
         let addresses: Vec<String> = (1..=servers).map(|host| format!("{}:{BOARD_PORT}", public(host))).collect();
         let settings = json!({"lictor": {"board_port": BOARD_PORT, "board_addresses": addresses}});
-        let mut cluster = SecureCluster::create(servers, &[], &settings)?;
-        cluster.enable_acls()?;
+        let mut cluster = Cluster::secure().servers(servers).settings(settings).start()?;
         (1..=servers).try_for_each(|host| nat.forward(public(host), cluster.network.address(host)))?;
         test(&mut Site { nat: &nat, cluster })
     };
@@ -101,7 +100,7 @@ impl Site<'_> {
 
     /// Checks that DNS has exactly these boards, at their own addresses.
     fn resolves(&self, boards: &[Host]) -> Result<()> {
-        let records = dns::ask(self.cluster.servers[0].dns, "thermo.service.consul", RecordType::A)?.records;
+        let records = dns::ask(self.cluster.servers[0].dns(), "thermo.service.consul", RecordType::A)?.records;
         let found: BTreeSet<Ipv4Addr> =
             records.into_iter().filter_map(|record| if let Record::A(ip) = record { Some(ip) } else { None }).collect();
         wait::check(found == boards.iter().map(|(_, host)| private(*host)).collect(), || format!("DNS has {found:?}"))

@@ -6,11 +6,11 @@ use std::{collections::BTreeMap, fs, time::Duration};
 
 use agent_embedded::update::{Order, SettingsOrder};
 use agent_tests::{
+    cluster::Cluster,
     cluster::SETTLE_TIMEOUT,
     http::{list, text},
     process::Process,
     releases::Owner,
-    secure_cluster::SecureCluster,
     serf::Serf,
     wait,
 };
@@ -45,12 +45,12 @@ struct Fleet {
     /// The token with which commands run.
     token: String,
     owner: Owner,
-    cluster: SecureCluster,
+    cluster: Cluster,
 }
 
 impl Fleet {
     fn start() -> Self {
-        let cluster = SecureCluster::start(1).unwrap();
+        let cluster = Cluster::secure().start().unwrap();
         let board = |(name, host, site)| (name, Board { host, site, release: 1, ..Board::default() });
         let boards = [("b1", 2, "shop"), ("b2", 3, "lab"), ("b3", 4, "shop")].map(board).into();
         let mut fleet = Fleet { boards, token: String::new(), owner: Owner::new().unwrap(), cluster };
@@ -163,7 +163,7 @@ impl Fleet {
     }
 
     fn spawn(&self, line: &str) -> Process {
-        let mut command = self.cluster.command(&line.split(' ').collect::<Vec<_>>()).unwrap();
+        let mut command = self.cluster.command(&line.split(' ').collect::<Vec<_>>());
         command.env("CONSUL_HTTP_TOKEN", &self.token);
         let log = tempfile::NamedTempFile::new_in(self.cluster.path("")).unwrap().keep().unwrap().1;
         Process::start(line, command, &log).unwrap()

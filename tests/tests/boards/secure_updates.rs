@@ -8,13 +8,13 @@ use std::{
 use agent_embedded::provision::{MoreSettings, Settings};
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::Status,
     ether::Switch,
     gateway::Gateway,
     http::text,
     pico::{self, Pico},
     releases::{Fault, Owner, faulty_firmware},
-    secure_cluster::SecureCluster,
     wait,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 struct Site {
     board: Pico,
     owner: Owner,
-    cluster: SecureCluster,
+    cluster: Cluster,
     _gateway: Gateway,
     _switch: Switch,
 }
@@ -37,7 +37,7 @@ impl Site {
         pico::install()?;
         // An emulated board may answer late if the machine is busy.
         let gossip = json!({"gossip_lan": {"probe_interval": "3s", "probe_timeout": "2s"}});
-        let (cluster, owner, switch) = (SecureCluster::set_up(&gossip)?, Owner::new()?, Switch::new(3));
+        let (cluster, owner, switch) = (Cluster::set_up().settings(gossip).start()?, Owner::new()?, Switch::new(3));
         let gateway = Gateway::new(&switch, &cluster.network)?;
         let image = cluster.provision(NAME, &[&key_flag(&owner)])?;
         let board = Pico::start_with_image(faulty_firmware(), 5, switch.plug()?.1, &image)?;
@@ -80,7 +80,7 @@ impl Site {
 
     fn configure(&self, watch: &str) -> Result<Child> {
         let (key, image) = (format!("-key={}", self.owner.key().display()), format!("{NAME}.img"));
-        let mut command = self.cluster.command(&["device", "configure", &key, watch, &image])?;
+        let mut command = self.cluster.command(&["device", "configure", &key, watch, &image]);
         Ok(command.stderr(Stdio::piped()).spawn()?)
     }
 }

@@ -11,13 +11,13 @@ use std::{
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     ether::Switch,
     gateway::Gateway,
     http::{list, text},
     peers::root,
     pico::{self, Pico},
     releases::Owner,
-    secure_cluster::SecureCluster,
     skip, wait,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -136,17 +136,17 @@ impl Project {
 }
 
 /// Runs a command of `device` for the product, with the management token.
-fn device(cluster: &SecureCluster, line: &str) -> Result<String> {
+fn device(cluster: &Cluster, line: &str) -> Result<String> {
     let said = cluster.manage(&format!("device {line}").split(' ').collect::<Vec<_>>());
     println!("{line}: {said:?}");
     said
 }
 
-fn secure_cluster() -> Result<SecureCluster> {
+fn secure_cluster() -> Result<Cluster> {
     pico::install()?;
     // An emulated board may answer late if the machine is busy.
     let gossip = json!({"gossip_lan": {"probe_interval": "3s", "probe_timeout": "2s"}});
-    let mut cluster = SecureCluster::create(1, &[], &gossip)?;
+    let mut cluster = Cluster::secure().settings(gossip).before_acl_enable().start()?;
     cluster.enable_acls().map(|_| cluster)
 }
 
@@ -212,7 +212,7 @@ fn a_product_on_an_rp2040_finds_a_service_and_rolls_back_a_bad_release() {
 /// It is only built, signed and prepared for flashing.
 fn build_for_esp32() -> Result<()> {
     let built = Project::with_additions("esp32", "riscv32imc-unknown-none-elf")?.build()?;
-    let (cluster, owner) = (SecureCluster::start(1)?, Owner::new()?);
+    let (cluster, owner) = (Cluster::secure().start()?, Owner::new()?);
     cluster.provision("door-1", &["-service=door", "-wifi=barn"])?;
     let (product, folder) = (format!("-board={PRODUCT} -chip=esp32c3"), built.display());
     let commands = device(&cluster, &format!("flash {product} -settings=door-1.img -print {folder}"))?;

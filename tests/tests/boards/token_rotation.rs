@@ -9,12 +9,12 @@ use std::{
 use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
+    cluster::Cluster,
     ether::Switch,
     gateway::Gateway,
     http::text,
     pico::{self, Pico},
     releases::Owner,
-    secure_cluster::SecureCluster,
     wait,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -24,7 +24,7 @@ const NAME: &str = "pump";
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 struct Site {
-    cluster: SecureCluster,
+    cluster: Cluster,
     owner: Owner,
 }
 
@@ -36,7 +36,7 @@ impl Site {
 
     fn configure(&self, watch: &str) -> Result<Command> {
         let (key, image) = (format!("-key={}", self.owner.key().display()), format!("{NAME}.img"));
-        self.cluster.command(&["device", "configure", "-cluster=cluster", &key, watch, &image])
+        Ok(self.cluster.command(&["device", "configure", "-cluster=cluster", &key, watch, &image]))
     }
 
     /// Runs the command until it prints `words`, and then kills it.
@@ -62,7 +62,7 @@ impl Site {
     fn valid(&self, images: [&[u8]; 2]) -> [bool; 2] {
         images.map(|image| {
             let token = Settings::decode(image).unwrap().token;
-            self.cluster.servers[0].request("GET", "/v1/acl/token/self", token, "").is_ok()
+            self.cluster.servers[0].http.with_token(token).request("GET", "/v1/acl/token/self", "").is_ok()
         })
     }
 }
@@ -70,7 +70,7 @@ impl Site {
 #[test]
 fn both_tokens_hold_until_the_board_has_confirmed_the_new_one() -> Result<()> {
     pico::install()?;
-    let site = Site { cluster: SecureCluster::start(1)?, owner: Owner::new()? };
+    let site = Site { cluster: Cluster::secure().start()?, owner: Owner::new()? };
     let switch = Switch::new(3);
     let _gateway = Gateway::new(&switch, &site.cluster.network)?;
     let old = site.provision(&[])?;

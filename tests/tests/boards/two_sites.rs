@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, fs, time::Duration};
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::SETTLE_TIMEOUT,
     dns::{self, Record, RecordType},
     ether::Switch,
@@ -11,7 +12,6 @@ use agent_tests::{
     nat::{GATEWAY, Nat, private, public},
     qemu::{Board, MPS2_AN386, Network, WITH_DOOR},
     receiver::Receiver,
-    secure_cluster::SecureCluster,
     subject::Program,
     wait,
 };
@@ -25,7 +25,7 @@ const BOARD_PORT: u16 = 8304;
 const BOARDS: [(&str, u8); 3] = [("hub", 10), ("oven", 11), ("pump", 12)];
 
 /// Starts the boards of a site, whose broker has this port.
-fn start(cluster: &SecureCluster, lan: &Switch, site: &str, port: u16, first_number: u8) -> Result<Vec<Board>> {
+fn start(cluster: &Cluster, lan: &Switch, site: &str, port: u16, first_number: u8) -> Result<Vec<Board>> {
     let mut boards = Vec::new();
     for ((name, host), number) in BOARDS.into_iter().zip(first_number..) {
         let network = json!({"address": format!("{}/24", private(host)), "gateway": GATEWAY});
@@ -68,8 +68,7 @@ fn run(nat: &Nat) -> Result<()> {
         "board_port": BOARD_PORT, "board_addresses": [format!("{}:{BOARD_PORT}", public(1))],
         "notify": {"url": receiver.url("/"), "after": "2s"},
     }});
-    let mut cluster = SecureCluster::create(1, &[], &settings)?;
-    cluster.enable_acls()?;
+    let mut cluster = Cluster::secure().settings(settings).start()?;
     nat.forward(public(1), cluster.network.address(1))?;
     let branch = nat.branch(public(201), public(1))?;
     let acme = start(&cluster, &nat.lan, "acme", 1883, 10)?;
@@ -84,7 +83,7 @@ fn run(nat: &Nat) -> Result<()> {
         cluster.manage(&["status", "-check"])
     })?;
     for (site, port) in [("acme", 1883), ("rival", 8883)] {
-        let answer = dns::ask(cluster.servers[0].dns, &format!("mqtt.service.{site}.site.consul"), RecordType::Srv)?;
+        let answer = dns::ask(cluster.servers[0].dns(), &format!("mqtt.service.{site}.site.consul"), RecordType::Srv)?;
         assert!(matches!(answer.records[..], [Record::Srv(found, _)] if found == port), "{answer:?}");
     }
     for (board, port) in [(&acme[1], 1883), (&rival[1], 8883)] {

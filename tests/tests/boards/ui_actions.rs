@@ -5,11 +5,11 @@ use std::{net::TcpListener, time::Duration};
 use agent_tests::{
     Result,
     browser::Browser,
+    cluster::Cluster,
     cluster::Status,
     http::{list, text},
     qemu::{Board, MPS2_AN386},
     receiver::Receiver,
-    secure_cluster::SecureCluster,
     wait,
 };
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ struct Site {
     browser: Browser,
     board: Board,
     receiver: Receiver,
-    cluster: SecureCluster,
+    cluster: Cluster,
     on_call: String,
 }
 
@@ -44,9 +44,11 @@ impl Site {
         // An emulated board may answer late if the machine is busy.
         let gossip = json!({"probe_interval": "2s", "probe_timeout": "1s"});
         let notify = json!({"url": receiver.url(SECRET_TOPIC), "after": "1s"});
-        let mut cluster = SecureCluster::create(3, &[], &json!({"gossip_lan": gossip, "lictor": {"notify": notify}}))?;
-        cluster.enable_acls()?;
-        let board = cluster.start_board(&MPS2_AN386, "oven", 4)?;
+        let mut cluster = Cluster::secure()
+            .servers(3)
+            .settings(json!({"gossip_lan": gossip, "lictor": {"notify": notify}}))
+            .start()?;
+        let board = cluster.add_board(&MPS2_AN386, "oven")?;
         let token: Value = serde_json::from_str(&cluster.manage(&["acl", "on-call", "-format=json", "alice"])?)?;
         let site =
             Site { browser: Browser::start()?, board, receiver, cluster, on_call: text(&token, "SecretID").into() };
@@ -96,9 +98,9 @@ impl Site {
             }
             Ok(leader)
         })?;
-        self.cluster.servers[leader].process.kill()?;
+        self.cluster.servers[leader].kill()?;
         act(self)?;
-        self.cluster.servers[leader].start()?;
+        self.cluster.servers[leader].restart()?;
         self.cluster.ready()
     }
 
@@ -256,8 +258,8 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
         site.browser.click("Save and try")?;
         site.ends(level, words)?;
     }
-    site.cluster.servers[0].stop()?;
-    site.cluster.servers[0].start()?;
+    site.cluster.servers[0].terminate()?;
+    site.cluster.servers[0].restart()?;
     site.cluster.ready()?;
     wait::until("the check after the restart", TIMEOUT, || {
         let found = check(site)?;
@@ -268,9 +270,9 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
     site.browser.is_usable("service-watched")?;
 
     // Without a leader, nobody checks it.
-    site.cluster.servers[1..].iter_mut().try_for_each(|server| server.process.kill())?;
+    site.cluster.servers[1..].iter_mut().try_for_each(|server| server.kill())?;
     site.browser.sees(&["1 unknown", "passing, last known"])?;
-    site.cluster.servers[1..].iter_mut().try_for_each(|server| server.start())?;
+    site.cluster.servers[1..].iter_mut().try_for_each(|server| server.restart())?;
     site.cluster.ready()?;
 
     // A token that cannot see the host must not take its name for free.
@@ -327,8 +329,8 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
 }
 
 fn alerts_do_not_look_well_without_a_leader(site: &mut Site) -> Result<()> {
-    site.cluster.servers[1].process.kill()?;
-    site.cluster.servers[2].process.kill()?;
+    site.cluster.servers[1].kill()?;
+    site.cluster.servers[2].kill()?;
     site.open("alerts")?;
     site.browser.sees(&["Without a leader, it is not known which alerts are open now"])?;
     assert!(!site.browser.text()?.contains("No alert is open"));
@@ -348,14 +350,22 @@ fn a_board_is_removed_with_its_token_and_its_policy(site: &mut Site) -> Result<(
     // A token that may only delete the token changes nothing.
     site.cluster.manage(&["acl", "policy", "create", "-name=acls", "-rules=acl = \"write\""])?;
     let half = site.cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "acls"}]}"#)?;
-    let refusal = site.cluster.servers[0].request("PUT", "/v1/operator/board/remove/oven", text(&half, "SecretID"), "");
+    let refusal = site.cluster.servers[0].http.with_token(text(&half, "SecretID")).request(
+        "PUT",
+        "/v1/operator/board/remove/oven",
+        "",
+    );
     assert!(refusal.unwrap_err().to_string().contains("Missing node:write on oven"));
     // Nor does one that cannot record the revocation, without which `device restore` would bring the board back.
     let rules = "-rules=operator = \"write\"\nnode \"oven\" { policy = \"write\" }";
     site.cluster.manage(&["acl", "policy", "create", "-name=nodes", rules])?;
     let most =
         site.cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "acls"}, {"Name": "nodes"}]}"#)?;
-    let refusal = site.cluster.servers[0].request("PUT", "/v1/operator/board/remove/oven", text(&most, "SecretID"), "");
+    let refusal = site.cluster.servers[0].http.with_token(text(&most, "SecretID")).request(
+        "PUT",
+        "/v1/operator/board/remove/oven",
+        "",
+    );
     assert!(refusal.unwrap_err().to_string().contains("Missing key:write on lictor/revoked-boards/"));
     assert!(site.cluster.get("/v1/acl/tokens")?.to_string().contains("board oven"));
 

@@ -6,10 +6,10 @@ use std::{fs, time::Duration};
 use agent_tests::{
     Result,
     browser::Browser,
+    cluster::Cluster,
     cluster::Status,
     http::text,
     qemu::{self, Board, Forward, LM3S6965EVB},
-    secure_cluster::SecureCluster,
     wait,
 };
 use serde_json::json;
@@ -33,9 +33,10 @@ const FIRST: u8 = 4;
 fn shows_boards() -> Result<()> {
     // An emulated board may answer late if the machine is busy.
     let gossip = json!({"probe_interval": "2s", "probe_timeout": "1s"});
-    let mut cluster =
-        SecureCluster::create(3, &[], &json!({"ui": true, "node_meta": {"room": "office"}, "gossip_lan": gossip}))?;
-    cluster.enable_acls()?;
+    let mut cluster = Cluster::secure()
+        .servers(3)
+        .settings(json!({"ui": true, "node_meta": {"room": "office"}, "gossip_lan": gossip}))
+        .start()?;
     let forwards: Vec<_> = (FIRST..).take(BOARDS.len()).map(|host| Forward::new(&cluster.network, host)).collect();
     let rows =
         BOARDS.iter().zip(&forwards).map(|((name, room), to)| format!("{name},{room},{}:{}\n", to.address, to.gossip));

@@ -104,7 +104,7 @@ fn install(folder: &Path) -> Result<PathBuf> {
 }
 
 fn provision() -> Result<()> {
-    let network = ports::Network::free(1)?;
+    let network = ports::Network::free()?;
     // Wine adds the rights of the folder above, which real Windows does not.
     let folder = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()?;
     let data = folder.path().join("data");
@@ -115,7 +115,7 @@ fn provision() -> Result<()> {
     wait::check(others == 0, || format!("other users have the rights {others:o} to the data folder"))?;
 
     // Under wine, the agent's ports are taken on all addresses.
-    let forward = Forward::new(&ports::Network::free(1)?, 1);
+    let forward = Forward::new(&ports::Network::free()?, 1);
     let mut board = Board::start_with_page(&LM3S6965EVB, 9, Network::Forward(forward), &[]);
     board.wait_for("waiting for settings on the serial port", START_TIMEOUT);
     let port = PathBuf::from(env::var_os(DEVICES).ok_or("no folder of devices")?).join("com3");

@@ -33,7 +33,7 @@ fn server() -> Result<Agent> {
         "acl": { "enabled": true, "default_policy": "allow" },
         "telemetry": { "prometheus_retention_time": "1m" },
     });
-    let mut agent = Agent::start(Network::free(1)?, 1, Program::Lictor, Role::Server(1), &settings)?;
+    let mut agent = Agent::start(Network::free()?, 1, Program::Lictor, Role::Server(1), &settings)?;
     agent.ready()?;
     Ok(agent)
 }
@@ -97,7 +97,7 @@ fn search_path(folders: &[PathBuf]) -> std::ffi::OsString {
 fn traefik_follows_services_and_keys() {
     let programs = clients::get("traefik").unwrap();
     let (agent, folder) = (server().unwrap(), tempfile::tempdir().unwrap());
-    let (api, network) = (agent.http.address(), Network::free(1).unwrap());
+    let (api, network) = (agent.http.address(), Network::free().unwrap());
     let address = SocketAddr::new(network.address(1), network.ports.http);
     let mut command = Command::new(programs.join("bin/traefik"));
     command.args(["--global.checknewversion=false", "--global.sendanonymoususage=false", "--providers.consul=true"]);
@@ -139,7 +139,7 @@ fn traefik_follows_services_and_keys() {
 
 /// Copies the web UI that is part of Consul's program, as a user would who wants to keep it.
 fn copy_ui(target: &Path) -> Result<()> {
-    let mut consul = Agent::start(Network::free(1)?, 1, Program::Consul, Role::Server(1), &json!({ "ui": true }))?;
+    let mut consul = Agent::start(Network::free()?, 1, Program::Consul, Role::Server(1), &json!({ "ui": true }))?;
     consul.ready()?;
     let page = String::from_utf8(consul.http.get_bytes("/ui/")?)?;
     let files: BTreeSet<&str> = page.split(['"', '\'']).filter(|text| text.starts_with("/ui/assets/")).collect();
@@ -201,7 +201,7 @@ fn scrapes(prometheus: &Client, ids: &[&str]) -> Result<Vec<Value>> {
 fn prometheus_scrapes_what_the_catalog_lists() {
     let programs = clients::get("prometheus").unwrap();
     let agent = server().unwrap();
-    let (api, network) = (agent.http.address(), Network::free(1).unwrap());
+    let (api, network) = (agent.http.address(), Network::free().unwrap());
     let register = |id: &str, tags: &[&str]| {
         let service = json!({ "Name": "lictor", "ID": id, "Address": api.ip(), "Port": api.port(), "Tags": tags,
             "Meta": { "version": "2", "team-name": "core" } });

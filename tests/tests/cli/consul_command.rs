@@ -56,7 +56,7 @@ fn run(program: Program, agent: &Agent, line: &str) -> Ran {
 
 /// Starts a server, and waits until the authority of its mesh has a root.
 fn mesh_server(kind: Program, settings: &Value) -> Agent {
-    let mut agent = Agent::start(Network::free(1).unwrap(), 1, kind, Role::Server(1), settings).unwrap();
+    let mut agent = Agent::start(Network::free().unwrap(), 1, kind, Role::Server(1), settings).unwrap();
     agent.ready().unwrap();
     wait::until("a root", SETTLE_TIMEOUT, || {
         let roots = agent.http.get("/v1/connect/ca/roots")?;
@@ -175,8 +175,7 @@ fn members_leaves_no_error_in_the_log_if_the_mesh_is_off() {
         "cert_file": file("dc1-server-consul-0.pem"), "key_file": file("dc1-server-consul-0-key.pem"),
     });
     for settings in [json!({}), signing] {
-        let mut agent =
-            Agent::start(Network::free(1).unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
+        let mut agent = Agent::start(Network::free().unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
         agent.ready().unwrap();
         let ran = run(Program::Lictor, &agent, "members");
         assert_eq!((ran.code, ran.err.as_str()), (Some(0), ""));
@@ -212,7 +211,7 @@ fn watches_get_the_certificates_that_their_tokens_may_have() {
         watch("anonymous", "connect_leaf", Some("web"), ""),
     ];
     agent.set(&json!({"watches": watches})).unwrap();
-    agent.command("reload", &["-token", ROOT]).unwrap();
+    agent.cli().run(&["reload", "-token", ROOT]).unwrap();
     let input = |file: &str, run: usize| -> Value {
         wait::until(file, SETTLE_TIMEOUT, || {
             let all = fs::read_to_string(folder.path().join(file))?;

@@ -5,11 +5,11 @@ use std::{fs, io::Write, net::SocketAddr, path::Path, process::Command};
 use agent_tests::{
     Result, clients,
     cluster::SETTLE_TIMEOUT,
+    cluster::{Agent, Cluster},
     http::{Client, list, text},
     pages::blocks,
     ports::Network,
     process::Process,
-    secure_cluster::{SecureCluster, Server},
     wait,
 };
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 /// A node name that would end its label.
 const ODD: &str = "a\"} 1 b\\";
 
-fn scrape(server: &Server, token: &str) -> Result<String> {
+fn scrape(server: &Agent, token: &str) -> Result<String> {
     let mut answer = server.http.send("GET", "/v1/health/metrics", token, "")?;
     let page = answer.body_mut().read_to_string()?;
     wait::check(answer.status() == 200, || page.clone())?;
@@ -31,7 +31,7 @@ fn promtool(programs: &Path, args: &[&str], input: &str) -> Result<()> {
     wait::check(output.status.success(), || format!("{args:?}: {output:?}"))
 }
 
-fn token(cluster: &SecureCluster, name: &str, rules: &str) -> Result<String> {
+fn token(cluster: &Cluster, name: &str, rules: &str) -> Result<String> {
     cluster.request("PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}).to_string())?;
     let token = cluster.request("PUT", "/v1/acl/token", &json!({"Policies": [{"Name": name}]}).to_string())?;
     Ok(text(&token, "SecretID").to_owned())
@@ -41,7 +41,7 @@ fn scrapes() -> Result<()> {
     let programs = clients::get("prometheus")?;
     let page = blocks(include_str!("../../../docs/metrics.md"));
     let [_, _, config, policy, rules] = &page[..] else { return Err("the page has other blocks".into()) };
-    let mut cluster = SecureCluster::start(3)?;
+    let mut cluster = Cluster::secure().servers(3).start()?;
     for (node, status, start) in [("oven", "passing", "8 brown-out"), ("pump", "critical", "1"), (ODD, "passing", "r7")]
     {
         let check = json!({"CheckID": "board", "Status": status, "Output": "uptime=3h rssi=-61 battery=83"});
@@ -69,7 +69,7 @@ fn scrapes() -> Result<()> {
     fs::write(path("rules.yml"), &rules.text)?;
     fs::write(path("prometheus.yml"), config + "rule_files: [rules.yml]\n")?;
     promtool(&programs, &["check", "config", &path("prometheus.yml")], "")?;
-    let network = Network::free(1)?;
+    let network = Network::free()?;
     let address = SocketAddr::new(network.address(1), network.ports.http);
     let mut command = Command::new(programs.join("prometheus"));
     command.arg(format!("--config.file={}", path("prometheus.yml"))).arg(format!("--web.listen-address={address}"));

@@ -188,7 +188,7 @@ impl Nomad {
 
 /// Starts a server with ACLs and the mesh, and a Nomad whose jobs log in there. Its files are in `own`.
 fn start(programs: &Path, own: &Path) -> Result<(Agent, Nomad)> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let acl = json!({ "enabled": true, "default_policy": "deny", "tokens": { "master": ROOT } });
     let settings = json!({ "acl": acl, "connect": { "enabled": true } });
     let mut agent = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings)?;

@@ -107,13 +107,13 @@ fn primary(consul: &Client, nodes: &[Node]) -> Result<usize> {
 
 #[test]
 fn a_replica_takes_over_from_a_failed_primary() {
-    let mut agent = Agent::start(Network::free(1).unwrap(), 1, Program::Lictor, Role::Server(1), &json!({})).unwrap();
+    let mut agent = Agent::start(Network::free().unwrap(), 1, Program::Lictor, Role::Server(1), &json!({})).unwrap();
     agent.ready().unwrap();
     let consul = &agent.http;
     let folder = tempfile::tempdir().unwrap();
     // PostgreSQL refuses to run as root.
     assert!(Command::new("chown").arg("postgres:").arg(folder.path()).status().unwrap().success());
-    let network = Network::free(3).unwrap();
+    let network = Network::free().unwrap();
     let start = |number| Node::start(number, &network, consul.address(), folder.path()).unwrap();
     let mut nodes: Vec<Node> = (1..=3).map(start).collect();
 

@@ -2,18 +2,18 @@
 
 use std::fs;
 
-use agent_tests::{cluster::SETTLE_TIMEOUT, http::text, secure_cluster::SecureCluster, wait};
+use agent_tests::{cluster::Cluster, cluster::SETTLE_TIMEOUT, http::text, wait};
 use serde_json::json;
 
 /// Runs a command with a token. Returns its exit code, and its output followed by its errors.
-fn run(cluster: &SecureCluster, token: &str, line: &str) -> (i32, String) {
+fn run(cluster: &Cluster, token: &str, line: &str) -> (i32, String) {
     let args: Vec<&str> = line.split(' ').collect();
-    let output = cluster.command(&args).unwrap().env("CONSUL_HTTP_TOKEN", token).output().unwrap();
+    let output = cluster.command(&args).env("CONSUL_HTTP_TOKEN", token).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
 /// Waits until a command ends with `code` and prints all `parts`. Returns its output.
-fn prints(cluster: &SecureCluster, token: &str, line: &str, code: i32, parts: &[&str]) -> String {
+fn prints(cluster: &Cluster, token: &str, line: &str, code: i32, parts: &[&str]) -> String {
     let look = || {
         let (ended, shown) = run(cluster, token, line);
         let is_right = ended == code && parts.iter().all(|part| shown.contains(part));
@@ -22,7 +22,7 @@ fn prints(cluster: &SecureCluster, token: &str, line: &str, code: i32, parts: &[
     wait::until(&format!("{parts:?} from {line}"), SETTLE_TIMEOUT, look).unwrap()
 }
 
-fn token(cluster: &SecureCluster, name: &str, rules: &str) -> String {
+fn token(cluster: &Cluster, name: &str, rules: &str) -> String {
     cluster.request("PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}).to_string()).unwrap();
     let token = cluster.request("PUT", "/v1/acl/token", &json!({"Policies": [{"Name": name}]}).to_string()).unwrap();
     text(&token, "SecretID").to_owned()
@@ -30,7 +30,7 @@ fn token(cluster: &SecureCluster, name: &str, rules: &str) -> String {
 
 #[test]
 fn a_summary_says_when_acls_hide_something() {
-    let cluster = SecureCluster::start(1).unwrap();
+    let cluster = Cluster::secure().start().unwrap();
     let keys = r#"key_prefix "" { policy = "write" }"#;
     let read = format!(r#"node_prefix "" {{ policy = "read" }} service_prefix "" {{ policy = "read" }} {keys}"#);
     let all = token(&cluster, "all", &read);
@@ -60,7 +60,7 @@ fn a_summary_says_when_acls_hide_something() {
 
 #[test]
 fn each_device_has_its_own_cause_and_no_text_controls_the_terminal() {
-    let cluster = SecureCluster::start(1).unwrap();
+    let cluster = Cluster::secure().start().unwrap();
     for (node, output) in
         [("smoke", "smoke in the hall\u{1b}[2J\u{9b}1m"), ("door", "battery is empty"), ("gate", "battery is empty")]
     {
@@ -93,7 +93,7 @@ fn each_device_has_its_own_cause_and_no_text_controls_the_terminal() {
 
 #[test]
 fn a_file_or_flag_that_cannot_be_used_is_an_error() {
-    let mut cluster = SecureCluster::start(1).unwrap();
+    let mut cluster = Cluster::secure().start().unwrap();
     let (token, file) = (cluster.token.clone(), cluster.servers[0].path("web.json"));
     fs::write(cluster.path("web.json"), r#"{"service": {"name": "web", "port": 1}}"#).unwrap();
     prints(&cluster, &token, "services register -http=/ web.json", 1, &["-http cannot be used with a file"]);
@@ -115,10 +115,14 @@ fn a_file_or_flag_that_cannot_be_used_is_an_error() {
 
 #[test]
 fn an_agent_that_cannot_update_the_catalog_is_a_problem() {
-    let mut cluster = SecureCluster::start(1).unwrap();
+    let mut cluster = Cluster::secure().start().unwrap();
     let root = cluster.token.clone();
-    let register = |cluster: &SecureCluster, token: &str, service: serde_json::Value| {
-        cluster.servers[0].request("PUT", "/v1/agent/service/register", token, &service.to_string()).unwrap();
+    let register = |cluster: &Cluster, token: &str, service: serde_json::Value| {
+        cluster.servers[0]
+            .http
+            .with_token(token)
+            .request("PUT", "/v1/agent/service/register", &service.to_string())
+            .unwrap();
     };
     // Only the servers reject this name.
     register(&cluster, &root, json!({"ID": "odd", "Name": "a\tb"}));
@@ -136,7 +140,7 @@ fn an_agent_that_cannot_update_the_catalog_is_a_problem() {
     wait::until("its removal", SETTLE_TIMEOUT, is_gone).unwrap();
 
     // A check does not wait for its interval after a start.
-    let check = json!({"name": "dns", "tcp": cluster.servers[0].dns.to_string(), "interval": "24h", "token": root});
+    let check = json!({"name": "dns", "tcp": cluster.servers[0].dns().to_string(), "interval": "24h", "token": root});
     fs::write(cluster.servers[0].path("check.json"), json!({"check": check}).to_string()).unwrap();
     cluster.restart().unwrap();
     wait::until("the first run", SETTLE_TIMEOUT, || cluster.shows_check("server-1", "dns", "passing")).unwrap();
@@ -162,25 +166,29 @@ fn an_agent_that_cannot_update_the_catalog_is_a_problem() {
 
 #[test]
 fn a_node_in_maintenance_may_be_switched_off() {
-    let mut cluster = SecureCluster::start(1).unwrap();
-    cluster.add_clients(1, &[], &json!({})).unwrap();
+    let mut cluster = Cluster::secure().start().unwrap();
+    cluster.add_client(agent_tests::subject::Program::Lictor, &json!({})).unwrap();
     let root = cluster.token.clone();
-    cluster.clients[0].request("PUT", "/v1/agent/maintenance?enable=true&reason=repair", &root, "").unwrap();
+    cluster.clients[0]
+        .http
+        .with_token(&root)
+        .request("PUT", "/v1/agent/maintenance?enable=true&reason=repair", "")
+        .unwrap();
     prints(&cluster, &root, "status -check", 0, &["repair"]);
-    cluster.clients[0].stop().unwrap();
+    cluster.clients[0].terminate().unwrap();
     prints(&cluster, &root, "status -check", 0, &["no answer", "repair"]);
 }
 
 #[test]
 fn a_client_that_reaches_no_server_does_not_blame_the_cluster() {
-    let mut cluster = SecureCluster::start(1).unwrap();
-    cluster.add_clients(1, &[], &json!({})).unwrap();
-    cluster.clients[0].stop().unwrap();
+    let mut cluster = Cluster::secure().start().unwrap();
+    cluster.add_client(agent_tests::subject::Program::Lictor, &json!({})).unwrap();
+    cluster.clients[0].terminate().unwrap();
     // It no longer trusts the servers.
     cluster.run(&["tls", "ca", "create", "-domain=other"]).unwrap();
     let settings = json!({"ca_file": cluster.path("other-agent-ca.pem")});
     cluster.clients[0].set(&settings).unwrap();
-    cluster.clients[0].start().unwrap();
+    cluster.clients[0].restart().unwrap();
     let line = format!("status -check -http-addr={}", cluster.clients[0].http.address());
     prints(&cluster, &cluster.token, &line, 3, &["UNKNOWN - this agent gets no status from any server"]);
 }

@@ -26,7 +26,7 @@ fn settings(tokens: &Value) -> Value {
 /// One server of this kind. The last agent serves the web UI. It is our server itself, or our client of a Consul
 /// server.
 fn cluster(kind: Program) -> Result<Vec<Agent>> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let mut own = settings(&json!({"master": ROOT, "agent": ROOT}));
     own["connect"] = json!({"enabled": true});
     let mut agents = vec![Agent::start(network, 1, kind, Role::Server(1), &own)?];

@@ -3,8 +3,8 @@
 use agent_tests::{
     Result,
     browser::Browser,
+    cluster::Cluster,
     http::{list, text},
-    secure_cluster::SecureCluster,
     wait,
 };
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 /// Registers the board `oven` after a start, with a service whose check has this status.
-fn register(cluster: &SecureCluster, start: &str, release: &str, status: &str) -> Result<()> {
+fn register(cluster: &Cluster, start: &str, release: &str, status: &str) -> Result<()> {
     let meta = json!({"board": "pico-w", "release": release, "lictor-start": start});
     let check = json!({"CheckID": "heat", "Name": "Heat", "ServiceID": "thermo", "Status": status, "Output": MARKUP});
     let body = json!({
@@ -44,7 +44,7 @@ fn is_usable(browser: &Browser, name: &str) -> Result<()> {
 }
 
 /// Logs in with wrong and restricted tokens, and silences the failing node `smoke` with two taps.
-fn on_call(cluster: &SecureCluster, browser: &Browser) -> Result<()> {
+fn on_call(cluster: &Cluster, browser: &Browser) -> Result<()> {
     let open = |path: &str| browser.open(&cluster.servers[0].http, &format!("/ui/{path}"));
     let menu_ends =
         |end: &str| browser.wait(&format!("return document.querySelector('header nav').textContent.endsWith('{end}')"));
@@ -93,8 +93,7 @@ fn outages_are_unbroken(browser: &Browser) -> Result<()> {
 }
 
 fn morning_after() -> Result<()> {
-    let mut cluster = SecureCluster::create(1, &[], &json!({"ui": true}))?;
-    cluster.enable_acls()?;
+    let mut cluster = Cluster::secure().settings(json!({"ui": true})).start()?;
     cluster.provision("spare", &["-node-meta=room:attic"])?;
     register(&cluster, "1 power-on", "16", "passing")?;
     let (http, browser) = (&cluster.servers[0].http, Browser::start()?);

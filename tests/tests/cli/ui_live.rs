@@ -122,7 +122,7 @@ fn a_day_is_seen_at_a_glance() {
     let own = Own { clock: Some(Clock::new().unwrap()), ..Own::default() };
     let settings = json!({"ui": true, "node_name": "s1"});
     let mut agent =
-        Agent::start_by(own, Network::free(1).unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
+        Agent::start_by(own, Network::free().unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
     agent.ready().unwrap();
     let change = |number: usize, name: &str, status: &str, output: &str| {
         let service = SERVICES[number % SERVICES.len()];

@@ -4,10 +4,10 @@
 use agent_tests::{
     browser::{Browser, DOWN, ENTER, server, wait_for_history},
     clock::Clock,
+    cluster::Cluster,
     cluster::{Agent, Own, Role},
     ports::Network,
     sample,
-    secure_cluster::SecureCluster,
     subject::Program,
 };
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ fn cluster(nodes: usize) -> Agent {
     let own = Own { clock: Some(clock), ..Own::default() };
     let settings = json!({"ui": true, "node_name": "control-1", "node_meta": {"rack": "fra1"}});
     let mut agent =
-        Agent::start_by(own, Network::free(1).unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
+        Agent::start_by(own, Network::free().unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
     agent.ready().unwrap();
     sample::fill(&agent, nodes).unwrap();
     agent
@@ -123,22 +123,21 @@ fn the_search_answers_while_one_types() {
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 /// Registers a node with one check, as boards and gateways do.
-fn register(cluster: &SecureCluster, node: &str, meta: &Value, check: &str, status: &str, output: &str) {
+fn register(cluster: &Cluster, node: &str, meta: &Value, check: &str, status: &str, output: &str) {
     let check = json!({"CheckID": check, "Name": check, "Status": status, "Output": output});
     let body = json!({"Node": node, "Address": "10.0.2.7", "NodeMeta": meta, "Check": check});
     cluster.request("PUT", "/v1/catalog/register", &body.to_string()).unwrap();
 }
 
 /// Registers a board that runs `release`.
-fn board(cluster: &SecureCluster, node: &str, release: &str, update: &str) {
+fn board(cluster: &Cluster, node: &str, release: &str, update: &str) {
     let meta = json!({"board": "pico-w", "firmware": format!("1.{release}"), "release": release, "update": update});
     register(cluster, node, &meta, "board", "passing", "reset=panic udp.rs:212 uptime=3h rssi=-83");
 }
 
 /// A secure cluster with a service, five boards in a rollout, devices of both kinds and an external node.
-fn site() -> SecureCluster {
-    let mut cluster = SecureCluster::create(1, &[], &json!({"ui": true})).unwrap();
-    cluster.enable_acls().unwrap();
+fn site() -> Cluster {
+    let mut cluster = Cluster::secure().settings(json!({"ui": true})).start().unwrap();
     for (node, release, update) in [
         ("boiler", "17", ""),
         ("garage", "17", ""),

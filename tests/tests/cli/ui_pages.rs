@@ -297,7 +297,7 @@ fn pages_that_only_read_offer_no_change() {
 
 #[test]
 fn a_failed_member_is_made_to_leave() {
-    let network = Network::free(2).unwrap();
+    let network = Network::free().unwrap();
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({"ui": true})).unwrap();
     server.ready().unwrap();
     let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({})).unwrap();

@@ -3,8 +3,8 @@
 use std::{fs, process::Command, time::Duration};
 
 use agent_tests::{
-    Result, browser::Browser, http::text, pages::blocks, peers::root, ports, process::Process, receiver::Receiver,
-    secure_cluster::SecureCluster, wait,
+    Result, browser::Browser, cluster::Cluster, http::text, pages::blocks, peers::root, ports, process::Process,
+    receiver::Receiver, wait,
 };
 use serde_json::{Value, json};
 
@@ -44,9 +44,9 @@ fn status(url: &str, options: &[&str]) -> Result<String> {
 #[test]
 fn an_alert_opens_its_page_through_a_proxy_that_admits_only_tokens() -> Result<()> {
     let receiver = Receiver::start()?;
-    let mut cluster =
-        SecureCluster::create(1, &[], &json!({"lictor": {"notify": {"url": receiver.url("/a"), "after": "1s"}}}))?;
-    cluster.enable_acls()?;
+    let mut cluster = Cluster::secure()
+        .settings(json!({"lictor": {"notify": {"url": receiver.url("/a"), "after": "1s"}}}))
+        .start()?;
     let server = &cluster.servers[0];
     let authority = format!("{HOST}:{}", ports::spare()?);
     let site = file("caddyfile", &authority)?.replace("127.0.0.1:8500", &server.http.address().to_string());
@@ -138,7 +138,7 @@ fn an_alert_opens_its_page_through_a_proxy_that_admits_only_tokens() -> Result<(
     browser.click("Cancel")?;
 
     // The proxy then answers with an error of its own.
-    cluster.servers[0].process.kill()?;
+    cluster.servers[0].kill()?;
     browser.sees(&["The agent is not responding"])?;
     browser.wait("return [...document.querySelectorAll('button')].some((one) => one.textContent === 'Deregister' && one.ariaDisabled)").map(drop)
 }

@@ -34,7 +34,7 @@ fn settings(host: u8) -> Value {
 
 #[test]
 fn causes_are_shown_at_once() {
-    let network = Network::free(NODES).unwrap();
+    let network = Network::free().unwrap();
     let start = |host| {
         let role = if host <= SERVERS { Role::Server(SERVERS) } else { Role::Client(SERVERS) };
         Agent::start(network, host, Program::Lictor, role, &settings(host)).unwrap()
@@ -91,7 +91,7 @@ fn prints(agent: &Agent, args: &[&str], texts: &[&str]) -> Result<String> {
 /// A Serf agent has the tags of a board that cannot register. A Lictor client of a `server` must show that everywhere.
 fn cannot_register(server: Program, browser: &Browser) -> Result<()> {
     const REASON: &str = "cannot register: it has no ACL token";
-    let network = Network::free(3)?;
+    let network = Network::free()?;
     let mut server = Agent::start(network, 1, server, Role::Server(1), &json!({}))?;
     let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({"ui": true}))?;
     server.ready()?;
@@ -137,7 +137,7 @@ fn a_member_that_cannot_register_is_a_problem() {
 
 #[test]
 fn a_member_without_a_vote_raises_only_its_own_problems() {
-    let network = Network::free(3).unwrap();
+    let network = Network::free().unwrap();
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({})).unwrap();
     let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({"ui": true})).unwrap();
     server.ready().unwrap();

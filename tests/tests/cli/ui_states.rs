@@ -157,7 +157,7 @@ fn too_many_connections_are_named() {
 
 #[test]
 fn without_a_leader_pages_only_show() {
-    let network = Network::free(3).unwrap();
+    let network = Network::free().unwrap();
     let start = |host| Agent::start(network, host, Program::Lictor, Role::Server(3), &json!({"ui": true})).unwrap();
     let mut agents = [1, 2, 3].map(start);
     agents.iter_mut().for_each(|agent| agent.ready().unwrap());
@@ -197,7 +197,7 @@ fn without_a_leader_pages_only_show() {
 
 #[test]
 fn without_servers_members_are_shown() {
-    let network = Network::free(3).unwrap();
+    let network = Network::free().unwrap();
     let browser = Browser::start().unwrap();
     // A client whose servers have not started, and a pool that never has any.
     for (settings, host) in [(json!({}), 3), (json!({"serf_only": true}), 1)] {
@@ -218,7 +218,7 @@ fn without_servers_members_are_shown() {
 
 #[test]
 fn behind_consuls_servers_only_the_history_is_missing() {
-    let network = Network::free(2).unwrap();
+    let network = Network::free().unwrap();
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({})).unwrap();
     server.ready().unwrap();
     let mut agent = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({"ui": true})).unwrap();

@@ -37,7 +37,7 @@ fn cluster<const N: usize>(
     settings: &Value,
     own: impl Fn() -> Own,
 ) -> [Agent; N] {
-    let network = Network::free(N as u8).unwrap();
+    let network = Network::free().unwrap();
     let mut agents: [Agent; N] = std::array::from_fn(|at| {
         let mut settings = settings.clone();
         settings["connect"]["enabled"] = true.into();

@@ -13,7 +13,7 @@ const KEY: &str = "ICEiIyQlJicoKSorLC0uLw==";
 
 #[test]
 fn consul_server_and_client_find_each_other_and_a_killed_client_fails() {
-    let network = Network::free(2).unwrap();
+    let network = Network::free().unwrap();
     let settings = json!({ "encrypt": KEY });
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &settings).unwrap();
     let mut client = Agent::start(network, 2, Program::Consul, Role::Client(1), &settings).unwrap();
@@ -38,7 +38,7 @@ fn consul_server_and_client_find_each_other_and_a_killed_client_fails() {
 
 #[test]
 fn both_serfs_share_a_pool() {
-    let network = Network::free(2).unwrap();
+    let network = Network::free().unwrap();
     let old = Serf::start(network, 1, "serf", Some(KEY)).unwrap();
     let mut new = Serf::start(network, 2, "serf-0.10", Some(KEY)).unwrap();
     new.call(&["join", &old.gossip.to_string()]).unwrap();

@@ -39,7 +39,7 @@ fn written(gateway: &Agent) -> Result<Value> {
 
 #[test]
 fn devices_stay_healthy_while_gateways_and_leaders_fail() {
-    let network = Network::free(5).unwrap();
+    let network = Network::free().unwrap();
     // Clients do not use this port.
     let port = network.ports.serf_wan;
     // An election must be over long before `WITHIN`.
@@ -133,7 +133,7 @@ const MANAGER: &str = "11111111-2222-3333-4444-555555555555";
 /// misses the reports that another one hears.
 #[test]
 fn gateways_need_no_more_rights_than_their_policies() {
-    let network = Network::free(4).unwrap();
+    let network = Network::free().unwrap();
     let acl = |agent: &str| {
         let tokens = json!({"agent": agent, "master": MANAGER});
         json!({"enabled": true, "default_policy": "deny", "tokens": tokens})
@@ -190,7 +190,7 @@ fn gateways_need_no_more_rights_than_their_policies() {
 
 #[test]
 fn a_restore_does_not_make_a_dead_device_healthy() -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let (address, port) = (network.address(2), network.ports.serf_wan);
     let settings = json!({"lictor": {"devices": {"address": address.to_string(), "port": port}}});
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({}))?;

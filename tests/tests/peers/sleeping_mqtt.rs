@@ -11,12 +11,12 @@ use std::{
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::{Agent, Role, SETTLE_TIMEOUT},
     devices::Broker,
     http::{list, text},
     ports::Network,
     process::Process,
-    secure_cluster::SecureCluster,
     subject::Program,
     wait,
 };
@@ -62,7 +62,7 @@ fn esphome(id: &str, name: &str) -> Value {
 
 #[test]
 fn devices_behind_a_broker_are_nodes() {
-    let network = Network::free(4).unwrap();
+    let network = Network::free().unwrap();
     // Clients do not use this port.
     let mut broker = Broker::start((network.address(4), network.ports.serf_wan).into(), "").unwrap();
     let settings = json!({"lictor": {"devices": {"port": -1, "mqtt": broker.url()}}});
@@ -196,7 +196,7 @@ fn add_tls(settings: &Path, address: IpAddr, port: u16) -> Result<()> {
 
 #[test]
 fn devices_keep_their_nodes_when_the_address_of_the_broker_changes() {
-    let network = Network::free(4).unwrap();
+    let network = Network::free().unwrap();
     let port = network.ports.serf_wan;
     let mut broker = Broker::start((network.address(4), port).into(), "").unwrap();
     broker.stop().unwrap();
@@ -258,7 +258,7 @@ fn devices_keep_their_nodes_when_the_address_of_the_broker_changes() {
 /// The gateway has only the rights that `acl enable` gives it, and the command talks to another machine.
 #[test]
 fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
-    let mut cluster = SecureCluster::start(1).unwrap();
+    let mut cluster = Cluster::secure().start().unwrap();
     let network = cluster.network;
     let broker = Broker::start((network.address(2), network.ports.serf_wan).into(), "").unwrap();
     let device =
@@ -271,14 +271,14 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     let mut publish = broker.command("mosquitto_pub");
     assert!(publish.args(["-r", "-t", "homeassistant/device/huge/config", "-f"]).arg(huge).status().unwrap().success());
     let settings = json!({"lictor": {"devices": {"port": 0, "mqtt": broker.url()}}});
-    cluster.add_clients(1, &["-gateway=client-1"], &settings).unwrap();
+    cluster.add_gateway(&settings).unwrap();
 
     wait::until("the meter", SETTLE_TIMEOUT, || cluster.shows_check("datchik-1", "device", "passing")).unwrap();
     let node = &cluster.get("/v1/catalog/node/datchik-1").unwrap()["Node"];
     assert_eq!(text(node, "Address"), "192.0.2.7");
     let about = ["display_name", "manufacturer", "model", "area"].map(|key| text(&node["Meta"], key));
     assert_eq!(about, ["Датчик 1", "Maker", "M", "Cellar"]);
-    let lists = |cluster: &SecureCluster, wanted: &[&str]| {
+    let lists = |cluster: &Cluster, wanted: &[&str]| {
         wait::until("the announcements that cannot be used", SETTLE_TIMEOUT, || {
             let rows: Value =
                 serde_json::from_str(&cluster.manage(&["device", "list", "-unusable", "-format=json"])?)?;
@@ -297,7 +297,7 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     cluster.restart().unwrap();
     broker.write(both[0], "").unwrap();
     lists(&cluster, &both[1..]).unwrap();
-    cluster.clients[0].stop().unwrap();
+    cluster.clients[0].terminate().unwrap();
     wait::until("the warning about the gateway", SETTLE_TIMEOUT, || {
         let listed = cluster.manage(&["device", "list"])?;
         wait::check(listed.contains("Warning: no gateway reads the MQTT broker"), || listed)
@@ -306,7 +306,7 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     broker.write(both[0], "{").unwrap();
     // The gateway replaces a stored list that it cannot read.
     cluster.manage(&["kv", "put", &format!("lictor/mqtt/{}/unusable", broker.address()), "{"]).unwrap();
-    cluster.clients[0].start().unwrap();
+    cluster.clients[0].restart().unwrap();
     lists(&cluster, &both).unwrap();
     both.iter().for_each(|topic| broker.write(topic, "").unwrap());
     lists(&cluster, &[]).unwrap();
@@ -318,18 +318,18 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     broker.write(leftover, json!({"avty_t": "old", "dev": former})).unwrap();
     broker.write("homeassistant/sensor/meter/config", json!({"avty_t": "meter", "dev": device})).unwrap();
     lists(&cluster, &[leftover]).unwrap();
-    cluster.clients[0].stop().unwrap();
+    cluster.clients[0].terminate().unwrap();
     broker.write(both[0], "{").unwrap();
-    cluster.clients[0].start().unwrap();
+    cluster.clients[0].restart().unwrap();
     lists(&cluster, &[both[0], leftover]).unwrap();
     [both[0], leftover].iter().for_each(|topic| broker.write(topic, "").unwrap());
     lists(&cluster, &[]).unwrap();
 
     // A last will that is not retained arrives while the servers are away for longer than the gateway's session lasts.
-    cluster.servers[0].stop().unwrap();
+    cluster.servers[0].terminate().unwrap();
     std::thread::sleep(SERVER_OUTAGE);
     assert!(broker.command("mosquitto_pub").args(["-t", "meter", "-m", "offline"]).status().unwrap().success());
-    cluster.servers[0].start().unwrap();
+    cluster.servers[0].restart().unwrap();
     wait::until("the last will", SETTLE_TIMEOUT, || cluster.shows_check("datchik-1", "device", "critical")).unwrap();
     broker.write("meter", "online").unwrap();
     wait::until("the meter", SETTLE_TIMEOUT, || cluster.shows_check("datchik-1", "device", "passing")).unwrap();
@@ -359,8 +359,8 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     let deny = r#"-rules=session "client-1" { policy = "deny" }"#;
     cluster.manage(&["acl", "policy", "create", "-name=no-session", deny]).unwrap();
     cluster.manage(&["acl", "token", "update", &id, "-append-policy-name=no-session"]).unwrap();
-    cluster.clients[0].stop().unwrap();
-    cluster.clients[0].start().unwrap();
+    cluster.clients[0].terminate().unwrap();
+    cluster.clients[0].restart().unwrap();
     wait::until("the refused session in the status", SETTLE_TIMEOUT, || {
         let status = cluster.manage(&["status"])?;
         wait::check(status.contains("may not write session:client-1"), || status)

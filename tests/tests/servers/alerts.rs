@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 const OUTPUT: &str = "<!channel> {{ .Labels }} **\"91 %\"** ä";
 
 fn servers(count: u8, notify: &Value) -> Vec<Agent> {
-    let (network, settings) = (Network::free(count).unwrap(), json!({"lictor": {"notify": notify}}));
+    let (network, settings) = (Network::free().unwrap(), json!({"lictor": {"notify": notify}}));
     // On a busy machine, the first election takes longer than the tests' `after`, and would be an alert of its own.
     let mut patient = settings.clone();
     if let Some(after) = patient["lictor"]["notify"].get_mut("after") {
@@ -30,7 +30,7 @@ fn servers(count: u8, notify: &Value) -> Vec<Agent> {
     servers.iter_mut().for_each(|server| server.ready().unwrap());
     for server in &servers {
         server.set(&settings).unwrap();
-        server.command("reload", &[]).unwrap();
+        server.cli().run("reload").unwrap();
     }
     servers
 }
@@ -65,7 +65,7 @@ fn message_after(receiver: &Receiver, seen: usize, status: &str, kind: &str) -> 
 }
 
 fn prints(agent: &Agent, command: &str, part: &str) {
-    until(part, || agent.command(command, &[]).and_then(|shown| wait::check(shown.contains(part), || shown)));
+    until(part, || agent.cli().run(command).and_then(|shown| wait::check(shown.contains(part), || shown)));
 }
 
 /// Runs a command of two words. Returns its exit code and all its output.
@@ -144,7 +144,7 @@ fn many_failures_are_one_message_for_a_program_and_maintenance_is_none() {
     let servers = servers(1, &json!({"args": ["sh", "-c", "cat >> \"$0\"", file], "after": "6s"}));
     let service = json!({"Name": "web", "Check": {"TTL": "9m", "Status": "passing"}});
     servers[0].http.put("/v1/agent/service/register", &service.to_string()).unwrap();
-    servers[0].command("maint", &["-enable", "-service=web"]).unwrap();
+    servers[0].cli().run("maint -enable -service=web").unwrap();
     servers[0].http.put("/v1/agent/check/fail/service:web", "").unwrap();
     let mut expected = Vec::new();
     for (check, status) in [("critical", "firing"), ("passing", "resolved")] {
@@ -187,7 +187,7 @@ fn a_test_says_why_it_failed_and_a_server_without_receiver_is_reported() {
     );
     receiver.set_down(false);
     servers[0].set(&json!({"lictor": settings["lictor"]})).unwrap();
-    servers[0].command("reload", &[]).unwrap();
+    servers[0].cli().run("reload").unwrap();
     message(&receiver, "resolved", "alerts");
 }
 
@@ -228,7 +228,7 @@ fn while_delivery_fails_the_heartbeat_stops_and_a_test_names_the_cause() {
 
     // A reload usually causes a heartbeat. Now the next one follows the next delivery.
     let before = receiver.requests().len();
-    servers[0].command("reload", &[]).unwrap();
+    servers[0].cli().run("reload").unwrap();
     until("a retry", || wait::check(receiver.requests().len() > before, String::new));
     receiver.set_down(false);
     until("a heartbeat", || {
@@ -242,7 +242,7 @@ fn while_delivery_fails_the_heartbeat_stops_and_a_test_names_the_cause() {
 fn a_gossip_member_cannot_suppress_the_alert_about_a_lost_quorum() {
     let receiver = Receiver::start().unwrap();
     let notify = |after| json!({"lictor": {"notify": {"url": receiver.url("/"), "after": after}}});
-    let network = Network::free(3).unwrap();
+    let network = Network::free().unwrap();
     let start = |host, settings| Agent::start(network, host, Program::Lictor, Role::Server(2), &settings).unwrap();
     let mut servers = [1, 2].map(|host| start(host, notify("1h")));
     servers.iter_mut().for_each(|server| server.ready().unwrap());
@@ -257,7 +257,7 @@ fn a_gossip_member_cannot_suppress_the_alert_about_a_lost_quorum() {
         wait::check(list(&members).iter().any(|it| it["Name"] == "a" && it["Tags"]["notify"] == "1"), String::new)
     });
     servers[0].set(&notify("1s")).unwrap();
-    servers[0].command("reload", &[]).unwrap();
+    servers[0].cli().run("reload").unwrap();
     assert!(text(&message(&receiver, "firing", "no-leader"), "text").contains("Seen by lictor-1"));
 }
 
@@ -331,7 +331,7 @@ fn a_snapshot_from_before_the_first_receiver_leaves_no_alert_open() {
         (json!({"heartbeat_url": receiver.url("/")}), json!({"url": receiver.url("/"), "after": "1s"}));
     let add_receiver = |server: &Agent| {
         server.set(&json!({"lictor": {"notify": with}})).unwrap();
-        server.command("reload", &[]).unwrap();
+        server.cli().run("reload").unwrap();
     };
     let old = servers(1, &without);
     assert_eq!(run(&old[0], ["snapshot", "save"], &[&snapshot]).0, Some(0));
@@ -381,7 +381,7 @@ fn an_alert_that_only_the_snapshot_has_ends_without_a_duration() {
 #[test]
 #[ignore = "long"]
 fn two_hundred_members_that_fail_together_are_one_message() {
-    let (receiver, network) = (Receiver::start().unwrap(), Network::free(203).unwrap());
+    let (receiver, network) = (Receiver::start().unwrap(), Network::free().unwrap());
     let settings = json!({"lictor": {"notify": {"url": receiver.url("/")}}});
     let start = |host, role, settings| Agent::start(network, host, Program::Lictor, role, settings).unwrap();
     let mut servers: Vec<Agent> = (1..=3).map(|host| start(host, Role::Server(3), &settings)).collect();
@@ -413,7 +413,7 @@ fn alertmanager_gets_the_beginning_and_the_end_whatever_its_clock_shows() {
     let settings = json!({"lictor": {"notify": {"url": alertmanager.notify["url"], "after": "1s"}}});
     let own = Own { clock: Some(Clock::new().unwrap()), ..Own::default() };
     let mut server =
-        Agent::start_by(own, Network::free(1).unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
+        Agent::start_by(own, Network::free().unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
     server.ready().unwrap();
     for ahead in [0, 5_000, 600_000, -600_000] {
         server.set_clock(ahead).unwrap();
@@ -476,7 +476,7 @@ fn a_service_is_reported_as_lost_even_if_its_agent_restarts_before_the_server_re
     /// `deregister_critical_service_after` is at least a minute.
     const REMOVAL_TIMEOUT: Duration = Duration::from_secs(120);
     let receiver = Receiver::start().unwrap();
-    let network = Network::free(2).unwrap();
+    let network = Network::free().unwrap();
     let settings = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": "3s"}}});
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings).unwrap();
     let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({})).unwrap();
@@ -501,7 +501,7 @@ fn a_service_is_reported_as_lost_even_if_its_agent_restarts_before_the_server_re
         wait::check(alerts.any(|it| it["service"] == "shop" && it["removed"] == true), || format!("{messages:?}"))
     })
     .unwrap();
-    let status: Value = serde_json::from_str(&server.command("status", &["-format=json"]).unwrap()).unwrap();
+    let status: Value = serde_json::from_str(&server.cli().run("status -format=json").unwrap()).unwrap();
     assert_eq!(status["Overview"]["Services"]["critical"], 1, "{status}");
     let mut command = Command::new(Program::Lictor.program().unwrap());
     command.args(["services", "list", &format!("-http-addr={}", server.http.address())]);

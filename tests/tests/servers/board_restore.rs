@@ -6,19 +6,19 @@ use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
     channel::{self, Channel, HEARTBEAT},
+    cluster::Cluster,
     cluster::SETTLE_TIMEOUT,
     http::{Client, list, text},
-    secure_cluster::SecureCluster,
     wait,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-pub struct Fleet(pub SecureCluster);
+pub struct Fleet(pub Cluster);
 
 impl Fleet {
     fn start() -> Result<Self> {
-        let fleet = Fleet(SecureCluster::start(1)?);
+        let fleet = Fleet(Cluster::secure().start()?);
         fs::create_dir(fleet.0.path("boards"))?;
         Ok(fleet)
     }
@@ -55,7 +55,7 @@ impl Fleet {
     }
 
     fn token(&self, secret: &str) -> Result<Value> {
-        self.0.servers[0].request("GET", "/v1/acl/token/self", secret, "")
+        self.0.servers[0].http.with_token(secret).request("GET", "/v1/acl/token/self", "")
     }
 
     pub fn roles(&self, token: &str) -> Result<Vec<String>> {
@@ -352,7 +352,7 @@ fn a_record_follows_what_is_changed_by_hand() -> Result<()> {
     fleet.device("set", "pump -wifi=barn -out=pump.img")?;
     assert!(!fleet.policy("pump")?.contains("service"));
 
-    let own = fleet.0.servers[0].request("GET", "/v1/acl/token/self", &pump, "")?;
+    let own = fleet.0.servers[0].http.with_token(&pump).request("GET", "/v1/acl/token/self", "")?;
     fleet.0.manage(&["acl", "policy", "update", &format!("-id={}", text(&own["Policies"][0], "ID")), "-name=mine"])?;
     fleet.device("restore", "gate")?;
     assert!(!fleet.device("show", "pump")?.contains("removed"));
@@ -501,7 +501,7 @@ fn an_image_on_standard_output_has_no_messages() -> Result<()> {
     let fleet = Fleet::start()?;
     for (command, name) in [("provision -remote", "first.img"), ("set -site=acme", "second.img")] {
         let words = format!("device {command} -cluster=cluster -out=/dev/stdout pump");
-        let mut command = fleet.0.command(&words.split(' ').collect::<Vec<_>>())?;
+        let mut command = fleet.0.command(&words);
         let ran = command.stdout(fs::File::create(fleet.0.path(name))?).output()?;
         let messages = String::from_utf8_lossy(&ran.stderr);
         assert!(ran.status.success() && messages.contains("Wrote"), "{words}: {messages}");
@@ -519,7 +519,7 @@ fn a_snapshot_is_corrected_if_the_token_comes_from_a_pipe() -> Result<()> {
     let (reader, mut writer) = std::io::pipe()?;
     writer.write_all(&fs::read(fleet.0.path("cluster/management-token"))?)?;
     drop(writer);
-    let mut restore = fleet.0.command(&["snapshot", "restore", "-token-file=/dev/stdin", "old.snap"])?;
+    let mut restore = fleet.0.command(&["snapshot", "restore", "-token-file=/dev/stdin", "old.snap"]);
     assert!(restore.stdin(reader).status()?.success());
     assert_eq!(fleet.roles(&pump)?, ["lictor-board", "lictor-site-acme"]);
     Ok(())
@@ -543,7 +543,7 @@ fn commands_at_once_lose_no_change_and_a_damaged_record_saves_no_token() -> Resu
     let fleet = Fleet::start()?;
     let pump = fleet.provision("pump", "")?;
     let flags = ["-service=door", "-service=bell", "-site=acme", "-wifi=barn -out=a.img", "-heartbeat=2m -out=b.img"];
-    let start = |flags: &str| fleet.0.command(&["device", "set", "pump"]).unwrap().args(flags.split(' ')).spawn();
+    let start = |flags: &str| fleet.0.command(&["device", "set", "pump"]).args(flags.split(' ')).spawn();
     for command in flags.map(start) {
         assert!(command?.wait()?.success());
     }

@@ -1,6 +1,6 @@
 //! All fields and parameters of Consul's Go client (`api` 1.33), and what becomes of each. None is dropped in silence.
 
-use agent_tests::{cluster::SETTLE_TIMEOUT, http::text, secure_cluster::SecureCluster, wait};
+use agent_tests::{cluster::Cluster, cluster::SETTLE_TIMEOUT, http::text, wait};
 use serde_json::{Value, json};
 
 /// A type of the client.
@@ -434,9 +434,8 @@ fn zero(value: &Value) -> Value {
     }
 }
 
-fn start() -> SecureCluster {
-    let mut cluster = SecureCluster::create(1, &[], &json!({"connect": {"enabled": true}})).unwrap();
-    cluster.enable_acls().unwrap();
+fn start() -> Cluster {
+    let mut cluster = Cluster::secure().settings(json!({"connect": {"enabled": true}})).start().unwrap();
     cluster
 }
 

@@ -4,11 +4,11 @@
 use std::{fs, net::TcpListener, thread};
 
 use agent_tests::{
+    cluster::Cluster,
     cluster::{Agent, Role, SETTLE_TIMEOUT},
     dns::{self, RecordType},
     http::{list, text},
     ports::Network,
-    secure_cluster::{SecureCluster, Server},
     subject::Program,
     wait,
 };
@@ -16,42 +16,45 @@ use serde_json::{Value, json};
 
 const SECRET: &str = "2b778dd9-0000-4000-8000-9a5fa948757a";
 
-fn start(servers: u8) -> SecureCluster {
-    let mut cluster = SecureCluster::create(servers, &[], &json!({"connect": {"enabled": true}})).unwrap();
-    cluster.enable_acls().unwrap();
+fn start(servers: u8) -> Cluster {
+    let mut cluster =
+        Cluster::secure().servers(servers).server_settings(json!({"connect": {"enabled": true}})).start().unwrap();
     cluster
 }
 
 /// Runs a command with the management token.
-fn run(cluster: &SecureCluster, line: &str) -> Result<String, String> {
+fn run(cluster: &Cluster, line: &str) -> Result<String, String> {
     cluster.manage(&line.split(' ').collect::<Vec<_>>()).map_err(|error| error.to_string())
 }
 
 /// Runs a command that prints a token, and returns that.
-fn token(cluster: &SecureCluster, line: &str) -> Value {
+fn token(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&run(cluster, &format!("acl token {line} -format=json")).unwrap()).unwrap()
 }
 
-fn token_with_rules(cluster: &SecureCluster, name: &str, rules: &str) -> String {
+fn token_with_rules(cluster: &Cluster, name: &str, rules: &str) -> String {
     cluster.request("PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}).to_string()).unwrap();
     text(&token(cluster, &format!("create -policy-name={name}")), "SecretID").to_owned()
 }
 
-fn register(cluster: &SecureCluster, node: &str, service: Value) {
+fn register(cluster: &Cluster, node: &str, service: Value) {
     let body = json!({"Node": node, "Address": "10.0.0.9", "NodeMeta": {"rack": node}, "Service": service});
     cluster.request("PUT", "/v1/catalog/register", &body.to_string()).unwrap();
 }
 
-fn may_register(agent: &Server, secret: &str, service: &str) -> bool {
-    agent.request("PUT", "/v1/agent/service/register", secret, &json!({"Name": service}).to_string()).is_ok()
+fn may_register(agent: &Agent, secret: &str, service: &str) -> bool {
+    agent
+        .http
+        .with_token(secret)
+        .request("PUT", "/v1/agent/service/register", &json!({"Name": service}).to_string())
+        .is_ok()
 }
 
 #[test]
 fn the_first_token_gets_the_given_secret() {
     let settings = json!({"acl": {"enabled": true, "default_policy": "deny"}});
     for by_command in [true, false] {
-        let mut agent =
-            Agent::start(Network::free(1).unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
+        let mut agent = Agent::start(Network::free().unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
         agent.ready().unwrap();
         // A mistake does not use up the only bootstrap.
         for wrong in [json!({"BootstrapSecret": "word"}), json!({"Secret": SECRET}), json!(SECRET)] {
@@ -78,7 +81,7 @@ fn the_first_token_gets_the_given_secret() {
 #[test]
 fn templated_policies_give_rights_on_all_agents_and_after_a_restore() {
     let mut cluster = start(1);
-    cluster.add_clients(1, &[], &json!({})).unwrap();
+    cluster.add_client(Program::Lictor, &json!({})).unwrap();
     let web = token(&cluster, "create -templated-policy=builtin/service -var=name:web");
     run(&cluster, "acl role create -name=db -templated-policy=builtin/service -var=name:db").unwrap();
     let (id, secret) = (text(&web, "AccessorID"), text(&web, "SecretID"));
@@ -107,8 +110,8 @@ fn templated_policies_give_rights_on_all_agents_and_after_a_restore() {
     assert_eq!(run(&cluster, "snapshot restore all.snap").unwrap(), "Restored snapshot\n");
     for agent in [&cluster.servers[0], &cluster.clients[0]] {
         assert_eq!(["web", "db", "other"].map(|name| may_register(agent, secret, name)), [true, true, false]);
-        agent.request("GET", "/v1/acl/tokens", secret, "").unwrap();
-        assert!(agent.request("PUT", "/v1/kv/a", secret, "").is_err());
+        agent.http.with_token(secret).request("GET", "/v1/acl/tokens", "").unwrap();
+        assert!(agent.http.with_token(secret).request("PUT", "/v1/kv/a", "").is_err());
     }
 
     let said = run(&cluster, &format!("acl token update -id={id} -role-name=db")).unwrap();
@@ -121,7 +124,7 @@ fn templated_policies_give_rights_on_all_agents_and_after_a_restore() {
         assert!(why.contains("nothing was deleted"), "{why}");
         assert!(!why.contains(secret), "{why}");
     }
-    let mut elsewhere = cluster.command(&["catalog", "nodes"]).unwrap();
+    let mut elsewhere = cluster.command(&["catalog", "nodes"]);
     let refused = elsewhere.env("CONSUL_PARTITION", "team").output().unwrap();
     assert!(String::from_utf8_lossy(&refused.stderr).contains("CONSUL_PARTITION"));
     let bare = token(&cluster, &format!("update -id={id} -replace-templated-policy="));
@@ -178,7 +181,9 @@ fn prometheus_finds_services_by_a_filter() {
     register(&cluster, "n2", json!({"Service": "db"}));
     let secret = text(&token(&cluster, "create -templated-policy=builtin/dns"), "SecretID").to_owned();
     let server = &cluster.servers[0];
-    let get = |path: &str, secret: &str| server.request("GET", &format!("{path}&stale=&wait=120000ms"), secret, "");
+    let get = |path: &str, secret: &str| {
+        server.http.with_token(secret).request("GET", &format!("{path}&stale=&wait=120000ms"), "")
+    };
     let tagged = "/v1/catalog/services?filter=ServiceTags+contains+%22metrics%22";
     assert_eq!(get(tagged, &secret).unwrap(), json!({"web": ["a", "metrics"]}));
     let by_team = "/v1/catalog/services?filter=ServiceMeta.team+%3D%3D+%22red%22&node-meta=rack%3An2";
@@ -209,8 +214,7 @@ fn dns_has_its_own_token_and_the_newer_names() {
     let mut cluster = start(1);
     register(&cluster, "n1", json!({"Service": "web", "Port": 80}));
     cluster.request("POST", "/v1/query", &json!({"Name": "near", "Service": {"Service": "web"}}).to_string()).unwrap();
-    let records =
-        |cluster: &SecureCluster, name, kind| dns::ask(cluster.servers[0].dns, name, kind).unwrap().records.len();
+    let records = |cluster: &Cluster, name, kind| dns::ask(cluster.servers[0].dns(), name, kind).unwrap().records.len();
     let nothing = token_with_rules(&cluster, "nothing", "");
     run(&cluster, &format!("acl set-agent-token dns {nothing}")).unwrap();
     cluster.restart().unwrap();
@@ -273,17 +277,17 @@ fn entries_of_intentions_are_intentions() {
     let service = token_with_rules(&cluster, "service", r#"service "db" { policy = "write" }"#);
     let owner = token_with_rules(&cluster, "owner", r#"service "db" { policy = "read" intentions = "write" }"#);
     assert_eq!(
-        [&service, &owner].map(|secret| server.request("PUT", "/v1/config", secret, &body).is_ok()),
+        [&service, &owner].map(|secret| server.http.with_token(secret).request("PUT", "/v1/config", &body).is_ok()),
         [false, true]
     );
-    assert!(server.request("DELETE", "/v1/config/service-intentions/db", &service, "").is_err());
+    assert!(server.http.with_token(&service).request("DELETE", "/v1/config/service-intentions/db", "").is_err());
     run(&cluster, "config delete -kind=service-intentions -name=db").unwrap();
     assert!(entry().is_err() && list(&cluster.get("/v1/connect/intentions").unwrap()).is_empty());
 
     let mesh = token_with_rules(&cluster, "mesh", r#"mesh = "write""#);
     let defaults = json!({"Kind": "proxy-defaults", "Name": "global"}).to_string();
     assert_eq!(
-        [&owner, &mesh].map(|secret| server.request("PUT", "/v1/config", secret, &defaults).is_ok()),
+        [&owner, &mesh].map(|secret| server.http.with_token(secret).request("PUT", "/v1/config", &defaults).is_ok()),
         [false, true]
     );
 }
@@ -313,7 +317,7 @@ fn sources_of_equal_precedence_keep_their_order() {
 #[test]
 fn leadership_goes_to_the_named_server() {
     let mut cluster = start(3);
-    let followers = |cluster: &SecureCluster| {
+    let followers = |cluster: &Cluster| {
         wait::until("three voters", SETTLE_TIMEOUT, || {
             let servers = cluster.get("/v1/operator/raft/configuration")?["Servers"].take();
             let followers = list(&servers).iter().filter(|server| server["Voter"] == true && server["Leader"] == false);
@@ -333,7 +337,7 @@ fn leadership_goes_to_the_named_server() {
     assert!(run(&cluster, "operator raft transfer-leader -id=none").unwrap_err().contains("was not found"));
     let why = cluster.run(&["operator", "raft", "transfer-leader"]).unwrap_err().to_string();
     assert!(why.contains("Permission denied"), "{why}");
-    cluster.servers[2].process.kill().unwrap();
+    cluster.servers[2].kill().unwrap();
     wait::until("the refusal", SETTLE_TIMEOUT, || {
         let result = run(&cluster, "operator raft transfer-leader -id=server-3");
         wait::check(result.as_ref().is_err_and(|why| why.contains("is not alive")), || format!("{result:?}"))
@@ -351,7 +355,7 @@ fn checks_speak_tls_and_warn_before_they_are_critical() {
         // The port accepts connections, but has no TLS.
         (json!({"Name": "plain", "TCP": open.local_addr().unwrap()}), "passing"),
         (json!({"Name": "tls", "TCP": open.local_addr().unwrap(), "TCPUseTLS": true, "Status": "passing"}), "critical"),
-        (json!({"Name": "dns", "UDP": cluster.servers[0].dns}), "passing"),
+        (json!({"Name": "dns", "UDP": cluster.servers[0].dns()}), "passing"),
         (json!({"Name": "udp", "UDP": closed, "Status": "passing"}), "critical"),
         (json!({"Name": "soft", "TCP": closed, "FailuresBeforeWarning": 2, "FailuresBeforeCritical": 200}), "warning"),
     ] {
@@ -365,7 +369,7 @@ fn checks_speak_tls_and_warn_before_they_are_critical() {
 /// Consul 1.8.7 stands for a server of an older release here.
 #[test]
 fn what_an_older_server_would_ignore_is_refused() {
-    let network = Network::free(2).unwrap();
+    let network = Network::free().unwrap();
     let settings = json!({"acl": {"enabled": true, "tokens": {"master": SECRET}}, "primary_datacenter": "dc1"});
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &settings).unwrap();
     let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &settings).unwrap();
@@ -398,14 +402,14 @@ fn a_restore_warns_if_the_mesh_is_off() {
     let why = with_mesh.request("PUT", "/v1/config", &entry.to_string()).unwrap_err().to_string();
     assert!(why.contains("leave out the namespace"), "{why}");
     run(&with_mesh, "snapshot save all.snap").unwrap();
-    let without = SecureCluster::start(1).unwrap();
+    let without = Cluster::secure().start().unwrap();
     let said = without.manage(&["snapshot", "restore", with_mesh.path("all.snap").to_str().unwrap()]).unwrap();
     assert!(said.contains("the service mesh is off"), "{said}");
 }
 
 #[test]
 fn a_transaction_with_an_unknown_operation_changes_nothing() {
-    let cluster = SecureCluster::start(1).unwrap();
+    let cluster = Cluster::secure().start().unwrap();
     let ops = json!([{"KV": {"Verb": "set", "Key": "a"}}, {"Session": {"Verb": "delete"}}]);
     let why = cluster.request("PUT", "/v1/txn", &ops.to_string()).unwrap_err().to_string();
     assert!(why.contains("unknown field"), "{why}");

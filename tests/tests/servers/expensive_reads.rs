@@ -48,7 +48,7 @@ fn until_cpu(what: &str, agents: &[&Agent], is_wanted: fn(f64) -> bool) -> Resul
 
 #[test]
 fn an_endless_filter_delays_nobody_else_and_ends_with_its_caller() -> Result<()> {
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let mut rng = Rng::from_seed(&[1; 32]);
     let text: String = (0..200_000).map(|_| ['a', 'b'][rng.below(2)]).collect();
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({}))?;

@@ -6,12 +6,12 @@ use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
     clock::Clock,
+    cluster::Cluster,
     cluster::{Agent, Own, Role, SETTLE_TIMEOUT},
     dns::{self, RecordType},
     http::{list, text},
     ports::Network,
     receiver::Receiver,
-    secure_cluster::SecureCluster,
     subject::Program,
     wait,
 };
@@ -21,8 +21,8 @@ fn until<T>(what: &str, look: impl FnMut() -> Result<T>) -> T {
     wait::until(what, SETTLE_TIMEOUT, look).unwrap()
 }
 
-fn start(receiver: &Receiver) -> SecureCluster {
-    let mut cluster = SecureCluster::start(1).unwrap();
+fn start(receiver: &Receiver) -> Cluster {
+    let mut cluster = Cluster::secure().start().unwrap();
     let notify = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": "2s"}}});
     fs::write(cluster.servers[0].path("notify.json"), notify.to_string()).unwrap();
     cluster.restart().unwrap();
@@ -30,14 +30,14 @@ fn start(receiver: &Receiver) -> SecureCluster {
 }
 
 /// Returns the exit code and the output of `status -check`.
-fn status(cluster: &SecureCluster) -> (Option<i32>, String) {
-    let output = cluster.command(&["status", "-check"]).unwrap().env("CONSUL_HTTP_TOKEN", &cluster.token).output();
+fn status(cluster: &Cluster) -> (Option<i32>, String) {
+    let output = cluster.command(&["status", "-check"]).env("CONSUL_HTTP_TOKEN", &cluster.token).output();
     let output = output.unwrap();
     (output.status.code(), String::from_utf8(output.stdout).unwrap())
 }
 
 /// Writes the check of a node without an agent.
-fn set(cluster: &SecureCluster, node: &str, status: &str) {
+fn set(cluster: &Cluster, node: &str, status: &str) {
     let check = json!({"CheckID": "fuse", "Name": "fuse", "Status": status, "Output": "blown"});
     let request = json!({"Node": node, "Address": "10.0.0.1", "Service": {"Service": node}, "Check": check});
     until("a write", || cluster.request("PUT", "/v1/catalog/register", &request.to_string()));
@@ -53,7 +53,7 @@ fn has_got(receiver: &Receiver, node: &str, statuses: &[&str]) -> Value {
     })
 }
 
-fn prints(cluster: &SecureCluster, args: &[&str], part: &str) -> String {
+fn prints(cluster: &Cluster, args: &[&str], part: &str) -> String {
     until(part, || {
         cluster.manage(args).and_then(|shown| wait::check(shown.contains(part), || shown.clone()).map(|()| shown))
     })
@@ -81,7 +81,7 @@ fn a_silence_needs_an_operator_survives_a_restart_and_ends_in_an_alert() {
     cluster.manage(&["silence", "-problem=never-joined", "-until=1h", "-reason=in the drawer"]).unwrap();
     let (code, shown) = status(&cluster);
     assert!(code == Some(0) && shown.contains("2 silenced") && shown.contains("waits for a fuse"), "{shown}");
-    assert!(dns::ask(cluster.servers[0].dns, "lamp.service.consul", RecordType::A).unwrap().records.is_empty());
+    assert!(dns::ask(cluster.servers[0].dns(), "lamp.service.consul", RecordType::A).unwrap().records.is_empty());
     let token = cluster.request("PUT", "/v1/acl/token", "{}").unwrap();
     let stranger = format!("-token={}", text(&token, "SecretID"));
     assert!(
@@ -125,7 +125,7 @@ fn a_board_is_awaited_without_an_alert_and_its_replacement_keeps_the_alert() {
     let (code, shown) = status(&cluster);
     assert!(code == Some(1) && shown.contains("never joined on drawer"), "{shown}");
     assert_eq!(cluster.get("/v1/catalog/node/drawer").unwrap()["Node"]["Meta"]["room"], "attic");
-    assert!(dns::ask(cluster.servers[0].dns, "drawer.node.consul", RecordType::A).unwrap().records.is_empty());
+    assert!(dns::ask(cluster.servers[0].dns(), "drawer.node.consul", RecordType::A).unwrap().records.is_empty());
 
     // This is how `keep_dead_boards` leaves a board.
     cluster.provision("oven", &[]).unwrap();
@@ -150,7 +150,7 @@ fn a_board_is_awaited_without_an_alert_and_its_replacement_keeps_the_alert() {
 
 #[test]
 fn silences_take_printed_names_and_hide_the_checks_of_hidden_services() {
-    let cluster = SecureCluster::start(1).unwrap();
+    let cluster = Cluster::secure().start().unwrap();
     let check = json!({"CheckID": "payroll", "ServiceID": "job", "Status": "critical"});
     let checks = json!([check, {"CheckID": "load", "Status": "passing"}]);
     let node = json!({"Node": "pi", "Address": "10.0.0.1", "Service": {"Service": "job"}, "Checks": checks});
@@ -185,7 +185,7 @@ fn silences_take_printed_names_and_hide_the_checks_of_hidden_services() {
 
 #[test]
 fn a_sleeping_device_has_never_joined_until_its_first_report() {
-    let cluster = SecureCluster::start(1).unwrap();
+    let cluster = Cluster::secure().start().unwrap();
     cluster.manage(&["device", "add", "smoke"]).unwrap();
     prints(&cluster, &["history", "smoke"], "never joined");
     let (code, shown) = status(&cluster);
@@ -215,7 +215,7 @@ fn a_sleeping_device_has_never_joined_until_its_first_report() {
 #[test]
 fn a_leader_whose_clock_is_a_year_ahead_is_a_warning_and_costs_the_history_nothing() {
     const YEAR: i64 = 365 * 86_400_000;
-    let network = Network::free(3).unwrap();
+    let network = Network::free().unwrap();
     let start = |host| {
         let own = Own { clock: Some(Clock::new().unwrap()), ..Own::default() };
         Agent::start_by(own, network, host, Program::Lictor, Role::Server(3), &json!({})).unwrap()

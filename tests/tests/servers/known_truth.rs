@@ -5,10 +5,10 @@
 //!
 //! ```text
 //! schedule   draws the outages and faults from a seed
-//! cluster    the servers, two clients, a board and the receiver
-//! run        plays a schedule, and probes the leader meanwhile
-//! faults     disturbs the servers
-//! workload   fails and recovers checks, services and watched hosts
+//! cluster    the servers, two clients and a board
+//! run        the workload: plays the outages, and probes the leader meanwhile
+//! faults     what the faults of the servers mean for the truth
+//! outages    fails and recovers checks, services and watched hosts
 //! machines   switches a client and the board off and on, and heats the board's sensor
 //! subject    something that can fail, and its name in alerts, the history and `status`
 //! truth      what the test has done and measured
@@ -22,18 +22,17 @@ mod faults;
 mod inbox;
 mod machines;
 mod margins;
+mod outages;
 mod run;
 mod schedule;
 mod subject;
 mod truth;
 mod verdict;
-mod workload;
 
-use std::{ops::Range, sync::Mutex, thread};
+use std::ops::Range;
 
-use agent_tests::{disk::Disk, is_long, process, skip};
+use agent_tests::{cluster::Cluster, faults::side_by_side, is_long, process, released, seeds};
 
-use cluster::Disks;
 use schedule::Schedule;
 
 /// The seeds of the short form, for one server and for three. Together, they have each kind of fault, in one variant.
@@ -43,6 +42,11 @@ const SHORT_FAULTS: usize = 5;
 const LONG_FAULTS: usize = 10;
 /// With these seeds, the two tests have 300 faults in all.
 const LONG_SEEDS: Range<u64> = 1..16;
+/// Numbers of servers and seeds with which 0.3.0 fails.
+const OLD_SEEDS: [(u8, u64); 5] = [(1, 1), (1, 2), (3, 1), (3, 2), (3, 3)];
+/// How it fails.
+const OLD_BUGS: [&str; 5] =
+    ["forgotten: node", "unreported loss:", "endless alert: disk", "unreported: ", "wrong duration:"];
 /// The number of clusters that each test runs at a time.
 const SIDE_BY_SIDE: usize = 5;
 
@@ -56,45 +60,32 @@ fn three_servers_report_what_has_failed() {
     run_seeds(3, SHORT_SEEDS[1]);
 }
 
+/// The verdict must stay strict enough for the bugs that it has found in 0.3.0.
+#[test]
+#[ignore = "long"]
+fn the_bugs_of_0_3_are_found() {
+    process::keep_quiet();
+    let old = released::V0_3.program().unwrap();
+    let results = side_by_side(&OLD_SEEDS, SIDE_BY_SIDE, |(servers, seed)| {
+        let schedule = Schedule::draw(*seed, *servers, LONG_FAULTS).without_watched_hosts();
+        run::play(schedule, Cluster::plain().release(&old))
+    });
+    let found = results.expect_err("0.3.0 has passed").to_string();
+    println!("{found}");
+    for bug in OLD_BUGS {
+        assert!(found.contains(bug), "no violation begins with {bug:?}");
+    }
+}
+
 fn run_seeds(servers: u8, short_seed: u64) {
     // Each restart would print a log. A run that fails saves its logs instead.
     process::keep_quiet();
-    let disks = available_disks();
-    let (seeds, faults) =
+    let (default, faults) =
         if is_long() { (LONG_SEEDS.collect(), LONG_FAULTS) } else { (vec![short_seed], SHORT_FAULTS) };
-    let seeds = Mutex::new(given_seeds().unwrap_or(seeds).into_iter());
-    let next_seed = || seeds.lock().unwrap().next();
-    let failures = Mutex::new(Vec::new());
-    let work = || {
-        while let Some(seed) = next_seed() {
-            let schedule = Schedule::draw(seed, servers, faults);
-            if let Err(error) = run::play(&schedule, disks) {
-                failures.lock().unwrap().push(format!("{schedule}:\n{error}"));
-            }
-        }
-    };
-    thread::scope(|scope| {
-        for _ in 0..SIDE_BY_SIDE {
-            scope.spawn(work);
-        }
+    let results = side_by_side(&seeds::given().unwrap_or(default), SIDE_BY_SIDE, |seed| {
+        let schedule = Schedule::draw(*seed, servers, faults);
+        let title = schedule.to_string();
+        run::play(schedule, Cluster::plain()).map_err(|error| format!("{title}:\n{error}").into())
     });
-    let failures = failures.into_inner().unwrap();
-    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
-}
-
-fn available_disks() -> Disks {
-    if let Err(error) = Disk::new() {
-        skip::step(&format!("full disks need a user namespace: {error}"));
-        return Disks::Shared;
-    }
-    Disks::Own
-}
-
-pub(crate) fn given_seeds() -> Option<Vec<u64>> {
-    let given = std::env::var("LICTOR_SEEDS").ok()?;
-    let number = |text: &str| text.parse::<u64>().expect("LICTOR_SEEDS is like 3,7 or 10..20");
-    Some(match given.split_once("..") {
-        Some((first, end)) => (number(first)..number(end)).collect(),
-        None => given.split(',').map(number).collect(),
-    })
+    results.unwrap_or_else(|failures| panic!("{failures}"));
 }

@@ -9,6 +9,7 @@ mod alerts;
 mod answers;
 mod board_histories;
 mod board_restore;
+mod builder;
 mod current_client;
 mod current_consul;
 mod expensive_reads;

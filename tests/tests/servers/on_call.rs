@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::{Agent, Role},
     http::{list, text},
     ports::Network,
-    secure_cluster::SecureCluster,
     subject::Program,
     wait,
 };
@@ -51,8 +51,7 @@ const REFUSED: [(&str, &str, &str); 30] = [
 
 #[test]
 fn the_token_reads_health_and_silences_and_is_refused_the_rest() -> Result<()> {
-    let mut cluster = SecureCluster::create(1, &[], &json!({"connect": {"enabled": true}}))?;
-    cluster.enable_acls()?;
+    let mut cluster = Cluster::secure().settings(json!({"connect": {"enabled": true}})).start()?;
     let oven = json!({"Node": "oven", "Address": "10.0.0.7", "NodeMeta": {"board": "pico-w", "site": "north"}});
     cluster.request("PUT", "/v1/catalog/register", &oven.to_string())?;
     cluster.manage(&["kv", "put", "secret", "1"])?;
@@ -64,7 +63,7 @@ fn the_token_reads_health_and_silences_and_is_refused_the_rest() -> Result<()> {
     assert_eq!(create("bob")?["Policies"], alice["Policies"]);
     let secret = text(&alice, "SecretID");
     let server = &cluster.servers[0];
-    let read = |path: &str| server.request("GET", &format!("/v1/{path}"), secret, "");
+    let read = |path: &str| server.http.with_token(secret).request("GET", &format!("/v1/{path}"), "");
 
     for (method, path, body) in REFUSED {
         assert_eq!(server.http.send(method, &format!("/v1/{path}"), secret, body)?.status(), 403, "{method} {path}");
@@ -91,11 +90,11 @@ fn the_token_reads_health_and_silences_and_is_refused_the_rest() -> Result<()> {
 
 #[test]
 fn consul_restores_a_backup_with_the_token_and_ignores_its_rule() -> Result<()> {
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let alice: Value = serde_json::from_str(&cluster.manage(&["acl", "on-call", "-format=json", "alice"])?)?;
     cluster.manage(&["snapshot", "save", "backup.snap"])?;
     let acl = json!({"enabled": true, "default_policy": "deny", "tokens": {"master": cluster.token}});
-    let mut consul = Agent::start(Network::free(1)?, 1, Program::Consul, Role::Server(1), &json!({"acl": acl}))?;
+    let mut consul = Agent::start(Network::free()?, 1, Program::Consul, Role::Server(1), &json!({"acl": acl}))?;
     let archive = std::fs::read(cluster.path("backup.snap"))?;
     wait::until("the restore", TIMEOUT, || {
         consul.http.put_bytes(&format!("/v1/snapshot?token={}", cluster.token), &archive)

@@ -32,7 +32,7 @@ struct Site {
 
 impl Site {
     fn start() -> Result<Self> {
-        let network = ports::Network::free(4)?;
+        let network = ports::Network::free()?;
         let start = |host, kind, role| Agent::start(network, host, kind, role, &json!({}));
         let mut server = start(1, Program::Consul, Role::Server(1))?;
         let mut other = start(2, Program::Consul, Role::Client(1))?;
@@ -122,7 +122,7 @@ fn run() -> Result<()> {
 
 /// The smallest board has room for one cached name: the last one that it was asked for.
 fn the_last_name() -> Result<()> {
-    let network = ports::Network::free(2)?;
+    let network = ports::Network::free()?;
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({}))?;
     server.ready()?;
     // The node has no agent, so gossip never sees it die.

@@ -22,18 +22,19 @@ use std::{
     fs,
     io::Write as _,
     net::{SocketAddr, TcpStream},
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
 
 use agent_tests::{
     Result,
+    cluster::{Agent, Cluster},
     dns::{self, RecordType},
+    faults::{Load, Workload},
     http::{Client, list, text},
     keep_figures,
     mesh::{self, Echo},
-    secure_cluster::SecureCluster,
     wait,
 };
 use serde_json::{Value, json};
@@ -50,8 +51,6 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 const WRITE_INTERVAL: Duration = Duration::from_millis(40);
 /// Time between two requests about services that nobody has asked for before.
 const NEW_NAME_INTERVAL: Duration = Duration::from_millis(170);
-/// Time between two measurements.
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of rounds for which a service stays registered.
 const LIFETIME: usize = 4;
 /// Number of names of services with sidecars, and of repeated IDs.
@@ -76,68 +75,66 @@ fn memory_follows_what_is_stored() {
 
 fn soak(minutes: u64) -> Result<()> {
     let settings = json!({"connect": {"enabled": true}, "lictor": {"proxies": true}});
-    let mut cluster = SecureCluster::create(3, &[], &settings)?;
-    cluster.enable_acls()?;
-    cluster.add_clients(2, &[], &settings)?;
-    cluster.request("PUT", "/v1/acl/policy", &json!({"Name": "soak", "Rules": RULES}).to_string())?;
-    let token = cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "soak"}]}"#)?;
+    let cluster = Cluster::secure().servers(3).clients(2).settings(settings).start()?;
+    let token = cluster.create_token("soak", RULES)?;
     let intention = json!({"SourceName": "*", "DestinationName": "echo", "Action": "allow"});
     cluster.request("POST", "/v1/connect/intentions", &intention.to_string())?;
     fill_history_of_removed_services(&cluster)?;
+    let users = cluster.agents().map(|agent| User::at(agent, &token).map(Arc::new)).collect::<Result<Vec<_>>>()?;
+    users[3].register_with_sidecar("echo", "echo", users[3].addresses[2 * NAMES], None)?;
 
-    let processes = cluster.servers.iter().chain(&cluster.clients).map(|agent| (&agent.name, agent.process.id()));
-    let agents = (1..).zip(processes).map(|(host, (name, process))| {
-        let (address, ports) = (cluster.network.address(host), cluster.network.ports);
-        Ok(Agent {
-            name: name.to_owned(),
-            process,
-            http: Client::with_limit((address, ports.http).into(), STEP_TIMEOUT),
-            dns: (address, ports.dns).into(),
-            token: text(&token, "SecretID").to_owned(),
-            echo: Echo::start(address)?,
-            addresses: mesh::free_addresses(address, 2 * NAMES + 1)?,
-        })
-    });
-    let agents = agents.collect::<Result<Vec<Agent>>>()?;
-    for agent in &agents {
-        wait::until("the new token", STEP_TIMEOUT, || agent.get("/v1/agent/connect/ca/leaf/echo"))?;
+    let length = Duration::from_mins(minutes);
+    let mut soak = Soak { cluster, loads: start_loads(&users), start: Instant::now(), samples: Vec::new() };
+    soak.pass(length)?;
+    soak.loads.iter_mut().try_for_each(Load::stop)?;
+    evaluate(&soak.cluster, &soak.samples, length)
+}
+
+fn start_loads(users: &[Arc<User>]) -> Vec<Load> {
+    let (server, client) = (users[0].clone(), users[3].clone());
+    let mut loads = vec![Load::start("new names", NEW_NAME_INTERVAL, move |number| {
+        server.get(&format!("/v1/health/service/unknown-{number}?cached"))?;
+        server.get(&format!("/v1/health/service/unknown-{number}"))?;
+        client.get(&format!("/v1/agent/connect/ca/leaf/unknown-{number}")).map(drop)
+    })];
+    for client in users[3..].iter().cloned() {
+        loads.push(Load::start("writes", WRITE_INTERVAL, move |number| {
+            client.send("PUT", &format!("/v1/kv/soak/{}", number % NAMES), &json!(number)).map(drop)
+        }));
     }
-    agents[3].register_with_sidecar("echo", "echo", agents[3].addresses[2 * NAMES], None)?;
+    for user in users.iter().cloned() {
+        let mut live = VecDeque::new();
+        loads.push(Load::start(&user.name.clone(), ROUND_INTERVAL, move |number| user.round(number, &mut live)));
+    }
+    loads
+}
 
-    let run =
-        Run { start: Instant::now(), length: Duration::from_secs(60 * minutes), has_failed: AtomicBool::new(false) };
-    let mut samples = Vec::new();
-    thread::scope(|scope| {
-        let (run, agents) = (&run, &agents);
-        let mut workers = vec![scope.spawn(move || {
-            run.repeat("new names", NEW_NAME_INTERVAL, |number| {
-                agents[0].get(&format!("/v1/health/service/unknown-{number}?cached"))?;
-                agents[0].get(&format!("/v1/health/service/unknown-{number}"))?;
-                agents[3].get(&format!("/v1/agent/connect/ca/leaf/unknown-{number}")).map(drop)
-            })
-        })];
-        for client in &agents[3..] {
-            let write = |number: usize| client.send("PUT", &format!("/v1/kv/soak/{}", number % NAMES), &json!(number));
-            workers.push(scope.spawn(move || run.repeat("writes", WRITE_INTERVAL, |number| write(number).map(drop))));
-        }
-        for agent in agents {
-            let mut live = VecDeque::new();
-            workers.push(
-                scope.spawn(move || run.repeat(&agent.name, ROUND_INTERVAL, |number| agent.round(number, &mut live))),
-            );
-        }
-        let measured = run.repeat("measurement", SAMPLE_INTERVAL, |_| {
-            let memory = agents.iter().map(|agent| private_mib(agent.process)).collect::<Result<_>>()?;
-            samples.push(Sample { time: run.start.elapsed(), memory, index: agents[0].raft_index()? });
-            Ok(())
-        });
-        workers.into_iter().try_for_each(|worker| worker.join().map_err(|_| "a worker has panicked")?).and(measured)
-    })?;
-    evaluate(&agents, &samples, run.length)
+/// It meets no fault, because no request may fail.
+struct Soak {
+    loads: Vec<Load>,
+    cluster: Cluster,
+    start: Instant,
+    samples: Vec<Sample>,
+}
+
+impl Workload for Soak {
+    const TICK: Duration = Duration::from_secs(1);
+
+    fn cluster(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+
+    fn tick(&mut self) -> Result<()> {
+        self.loads.iter_mut().try_for_each(Load::check)?;
+        let memory = self.cluster.agents().map(|agent| private_mib(agent.id())).collect::<Result<_>>()?;
+        let index = text(&self.cluster.get("/v1/agent/self")?["Stats"]["raft"], "last_log_index").parse()?;
+        self.samples.push(Sample { time: self.start.elapsed(), memory, index });
+        Ok(())
+    }
 }
 
 /// Registers and removes services until the history forgets the first one.
-fn fill_history_of_removed_services(cluster: &SecureCluster) -> Result<()> {
+fn fill_history_of_removed_services(cluster: &Cluster) -> Result<()> {
     /// They have about twice as many services as the history keeps.
     const NODES: usize = 300;
     const SERVICES_PER_NODE: usize = 50;
@@ -149,11 +146,11 @@ fn fill_history_of_removed_services(cluster: &SecureCluster) -> Result<()> {
             let service = json!({"ID": format!("{node}-{position}"), "Service": format!("{node}-{position}")});
             operations.push(json!({"Service": {"Verb": "set", "Node": node, "Service": service}}));
         }
-        cluster.request("PUT", "/v1/txn", &json!(operations).to_string())?;
-        cluster.request("PUT", "/v1/catalog/deregister", &json!({"Node": node}).to_string())?;
+        cluster.put("/v1/txn", &json!(operations))?;
+        cluster.put("/v1/catalog/deregister", &json!({"Node": node}))?;
         if number % 10 == 0 {
             wait::until("the history of a removed service", STEP_TIMEOUT, || cluster.get(&history(number)))?;
-            if cluster.servers[0].http.send("GET", &history(0), &cluster.token, "")?.status() == 404 {
+            if cluster.server().api().ask(&history(0))?.status == 404 {
                 return Ok(());
             }
         }
@@ -161,33 +158,9 @@ fn fill_history_of_removed_services(cluster: &SecureCluster) -> Result<()> {
     Err(format!("the history has forgotten none of {} removed services", NODES * SERVICES_PER_NODE).into())
 }
 
-/// The time in which all workers run.
-struct Run {
-    start: Instant,
-    length: Duration,
-    has_failed: AtomicBool,
-}
-
-impl Run {
-    /// Calls `work` once per `interval`, until the end or until any worker fails. After a delay, it catches up.
-    fn repeat(&self, what: &str, interval: Duration, mut work: impl FnMut(usize) -> Result<()>) -> Result<()> {
-        let (mut number, mut due) = (0, self.start);
-        while self.start.elapsed() < self.length && !self.has_failed.load(Relaxed) {
-            if let Err(error) = work(number) {
-                self.has_failed.store(true, Relaxed);
-                return Err(format!("{what}, round {number}, after {:.0?}: {error}", self.start.elapsed()).into());
-            }
-            (number, due) = (number + 1, due + interval);
-            thread::sleep(due.saturating_duration_since(Instant::now()));
-        }
-        Ok(())
-    }
-}
-
-/// An agent, and what its load needs.
-struct Agent {
+/// The programs that use one agent.
+struct User {
     name: String,
-    process: u32,
     http: Client,
     dns: SocketAddr,
     token: String,
@@ -209,7 +182,20 @@ struct Live {
     _abandoned: TcpStream,
 }
 
-impl Agent {
+impl User {
+    fn at(agent: &Agent, token: &str) -> Result<Self> {
+        let user = User {
+            name: agent.name.clone(),
+            http: Client::with_limit(agent.http.address(), STEP_TIMEOUT),
+            dns: agent.dns(),
+            token: token.to_owned(),
+            echo: Echo::start(agent.address())?,
+            addresses: mesh::free_addresses(agent.address(), 2 * NAMES + 1)?,
+        };
+        wait::until("the new token", STEP_TIMEOUT, || user.get("/v1/agent/connect/ca/leaf/echo"))?;
+        Ok(user)
+    }
+
     /// Even rounds use IDs and keys that are new, and odd rounds repeat earlier ones.
     fn round(&self, number: usize, live: &mut VecDeque<Live>) -> Result<()> {
         let slot = number % NAMES;
@@ -308,10 +294,6 @@ impl Agent {
         })
     }
 
-    fn raft_index(&self) -> Result<u64> {
-        Ok(text(&self.get("/v1/agent/self")?["Stats"]["raft"], "last_log_index").parse()?)
-    }
-
     fn get(&self, path: &str) -> Result<Value> {
         Ok(self.send("GET", path, &Value::Null)?.1)
     }
@@ -348,7 +330,7 @@ fn private_mib(process: u32) -> Result<f64> {
 }
 
 /// Prints the figures, and checks them.
-fn evaluate(agents: &[Agent], samples: &[Sample], length: Duration) -> Result<()> {
+fn evaluate(cluster: &Cluster, samples: &[Sample], length: Duration) -> Result<()> {
     let entries = |until| samples.iter().take_while(|sample| sample.time <= until).last().map_or(0, |last| last.index);
     let mut figures = format!(
         "Soak: {} minutes without a failed request, {} raft entries. Peak of private memory in each quarter, in MiB:\n",
@@ -356,14 +338,14 @@ fn evaluate(agents: &[Agent], samples: &[Sample], length: Duration) -> Result<()
         entries(length)
     );
     let mut growing = Vec::new();
-    for (position, agent) in agents.iter().enumerate() {
+    for (position, agent) in cluster.agents().enumerate() {
         let peaks = [0, 1, 2, 3].map(|quarter| {
             let span = length * quarter / 4..length * (quarter + 1) / 4;
             let within = samples.iter().filter(|sample| span.contains(&sample.time));
             within.map(|sample| sample.memory[position]).fold(0.0, f64::max)
         });
         let growth = 100.0 * (peaks[2].max(peaks[3]) / peaks[1] - 1.0);
-        let files = fs::read_dir(format!("/proc/{}/fd", agent.process))?.count();
+        let files = fs::read_dir(format!("/proc/{}/fd", agent.id()))?.count();
         writeln!(figures, "{}: {peaks:6.2?}, {growth:+.1} % in the second half, {files} open files", agent.name)?;
         if growth > MAX_GROWTH {
             growing.push(&agent.name);

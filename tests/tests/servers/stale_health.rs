@@ -26,7 +26,7 @@ const HOUR_MILLIS: i64 = 3_600_000;
 fn server(ttl: &str) -> Result<Agent> {
     let own = Own { clock: Some(Clock::new()?), ..Own::default() };
     let settings = json!({"node_name": "nas", "checks": [{"name": "backup", "ttl": ttl, "status": "passing"}]});
-    let mut agent = Agent::start_by(own, Network::free(1)?, 1, Program::Lictor, Role::Server(1), &settings)?;
+    let mut agent = Agent::start_by(own, Network::free()?, 1, Program::Lictor, Role::Server(1), &settings)?;
     agent.ready()?;
     Ok(agent)
 }
@@ -91,7 +91,7 @@ fn a_client_that_starts_in_1970_reports_its_checks_over_tls_and_names_its_clock(
             "checks": [{"name": "backup", "ttl": "1h", "status": "passing"}],
         })
     };
-    let network = Network::free(2)?;
+    let network = Network::free()?;
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings("server"))?;
     server.ready()?;
     let own = Own { clock: Some(Clock::new()?), ..Own::default() };

@@ -14,6 +14,7 @@ use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
     channel::{Channel, HEARTBEAT, heartbeat},
+    cluster::Cluster,
     cluster::{SETTLE_TIMEOUT, Status},
     http::{list, text},
     peers,
@@ -21,7 +22,6 @@ use agent_tests::{
     process::Process,
     receiver::Receiver,
     repetitions,
-    secure_cluster::SecureCluster,
     seeds::{self, Replay},
     stolen::Thief,
     subject::Program,
@@ -83,12 +83,12 @@ fn until<T>(what: &str, look: impl FnMut() -> Result<T>) -> Result<T> {
     wait::until(what, SETTLE_TIMEOUT, look)
 }
 
-fn register(cluster: &SecureCluster, node: &Value) -> Result<()> {
+fn register(cluster: &Cluster, node: &Value) -> Result<()> {
     cluster.request("PUT", "/v1/catalog/register", &node.to_string()).map(drop)
 }
 
 /// Writes what a board leaves in the catalog when it is switched off.
-fn register_off_board(cluster: &SecureCluster) -> Result<()> {
+fn register_off_board(cluster: &Cluster) -> Result<()> {
     let node = json!({
         "Node": OFF, "ID": "33333333-3333-3333-3333-333333333333", "Address": cluster.network.address(22),
         "NodeMeta": {"board": "pico-w"}, "TaggedAddresses": {}, "Service": {"Service": "thermo"},
@@ -98,13 +98,20 @@ fn register_off_board(cluster: &SecureCluster) -> Result<()> {
 }
 
 /// Starts three servers and a client, with nodes of all kinds, and with locks.
-fn site(receiver: &Receiver, board_port: u16) -> Result<SecureCluster> {
+fn site(receiver: &Receiver, board_port: u16) -> Result<Cluster> {
     let notify = json!({"lictor": {"board_port": board_port, "notify": {"url": receiver.url("/"), "after": "1s"}}});
-    let mut cluster = SecureCluster::create(3, &[], &notify)?;
-    cluster.enable_acls()?;
-    cluster.add_clients(1, &[], &json!({}))?;
-    cluster.clients[0].request("PUT", "/v1/agent/service/register", &cluster.token, r#"{"Name": "web"}"#)?;
-    cluster.servers[1].request("PUT", "/v1/agent/service/register", &cluster.token, r#"{"Name": "thermo"}"#)?;
+    let mut cluster = Cluster::secure().servers(3).server_settings(notify).start()?;
+    cluster.add_client(Program::Lictor, &json!({}))?;
+    cluster.clients[0].http.with_token(&cluster.token).request(
+        "PUT",
+        "/v1/agent/service/register",
+        r#"{"Name": "web"}"#,
+    )?;
+    cluster.servers[1].http.with_token(&cluster.token).request(
+        "PUT",
+        "/v1/agent/service/register",
+        r#"{"Name": "thermo"}"#,
+    )?;
     let nas =
         json!({"Node": "nas", "ID": "11111111-1111-1111-1111-111111111111", "Address": cluster.network.address(20)});
     let lamp = json!({"Node": "lamp", "Address": cluster.network.address(21), "NodeMeta": {"external-node": "true"}});
@@ -135,7 +142,7 @@ fn site(receiver: &Receiver, board_port: u16) -> Result<SecureCluster> {
 }
 
 /// Adds [`REMOTE`], and returns the function that sends its next heartbeat with an interval in seconds.
-fn remote_board(cluster: &SecureCluster) -> Result<impl Fn(usize) -> Result<()>> {
+fn remote_board(cluster: &Cluster) -> Result<impl Fn(usize) -> Result<()>> {
     let (id, address) = ("44444444-4444-4444-4444-444444444444", cluster.network.address(24));
     let token = Settings::decode(&cluster.provision(REMOTE, &[])?)?.token.to_owned();
     let node = json!({
@@ -152,7 +159,7 @@ fn remote_board(cluster: &SecureCluster) -> Result<impl Fn(usize) -> Result<()>>
 }
 
 /// Returns the names and addresses of the voters.
-fn voters(cluster: &SecureCluster) -> Result<Vec<String>> {
+fn voters(cluster: &Cluster) -> Result<Vec<String>> {
     let configuration = cluster.get("/v1/operator/raft/configuration")?;
     let voters = list(&configuration["Servers"]).iter().filter(|server| server["Voter"] == true);
     let mut voters: Vec<_> = voters.map(|it| format!("{} {}", text(it, "Node"), text(it, "Address"))).collect();
@@ -161,7 +168,7 @@ fn voters(cluster: &SecureCluster) -> Result<Vec<String>> {
 }
 
 /// Reads all that lies outside the stolen board's node.
-fn parts(cluster: &SecureCluster) -> Result<Parts> {
+fn parts(cluster: &Cluster) -> Result<Parts> {
     let mut parts = Parts::new();
     for node in list(&cluster.get("/v1/catalog/nodes")?) {
         let name = text(node, "Node");
@@ -184,7 +191,7 @@ fn parts(cluster: &SecureCluster) -> Result<Parts> {
     parts.insert("raft".into(), json!([raft["Index"], list(&raft["Servers"]).len(), voters(cluster)?]));
     parts.insert("tokens".into(), cluster.get("/v1/acl/tokens")?);
     parts.insert("keyring".into(), fs::read_to_string(cluster.servers[0].path("data/serf/local.keyring"))?.into());
-    let status = cluster.command(&["status", "-format=json"])?.env("CONSUL_HTTP_TOKEN", &cluster.token).output()?;
+    let status = cluster.command(&["status", "-format=json"]).env("CONSUL_HTTP_TOKEN", &cluster.token).output()?;
     let status: Value = serde_json::from_slice(&status.stdout)?;
     let problems = status["Overview"]["Problems"].as_array().ok_or("`status` has no list of problems")?;
     let of_cluster = problems.iter().filter(|it| ["split", "disk", "servers", "alerts"].contains(&text(it, "Kind")));
@@ -193,7 +200,7 @@ fn parts(cluster: &SecureCluster) -> Result<Parts> {
 }
 
 /// Lets the thief register much, and checks the size of what is stored and answered. Returns whether it has met its quota.
-fn stays_small(cluster: &SecureCluster, thief: &mut Thief, rng: &mut Rng) -> Result<bool> {
+fn stays_small(cluster: &Cluster, thief: &mut Thief, rng: &mut Rng) -> Result<bool> {
     let steps = [thief.grow(rng)?, thief.grow(rng)?].concat();
     let instances = until("a leader", || cluster.get("/v1/health/service/thermo"))?;
     let own: Value = list(&instances).iter().filter(|it| text(&it["Node"], "Node") == STOLEN).cloned().collect();
@@ -221,7 +228,7 @@ fn forbidden(before: &Parts, after: &Parts) -> Vec<String> {
 }
 
 /// Lets a check fail that has nothing to do with the board, and waits for its alert.
-fn raises_alert(cluster: &SecureCluster, receiver: &Receiver, seed: u32) -> Result<()> {
+fn raises_alert(cluster: &Cluster, receiver: &Receiver, seed: u32) -> Result<()> {
     let node = format!("smoke-{seed}");
     register(cluster, &json!({"Node": node, "Address": cluster.network.address(23), "Check": {"Name": "smoke"}}))?;
     until("an unrelated alert", || {
@@ -240,7 +247,7 @@ fn is_replay() -> bool {
 #[test]
 fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
     let receiver = Receiver::start()?;
-    let cluster = site(&receiver, Network::free(1)?.ports.server)?;
+    let cluster = site(&receiver, Network::free()?.ports.server)?;
     let remote_heartbeat = remote_board(&cluster)?;
     let image = cluster.provision(STOLEN, &[])?;
     let [own, client, servers @ ..]: [IpAddr; 5] = [9, 4, 1, 2, 3].map(|host| cluster.network.address(host));
@@ -296,7 +303,7 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
 
 #[test]
 fn the_board_port_allows_no_exception() -> Result<()> {
-    let (receiver, port) = (Receiver::start()?, Network::free(1)?.ports.server);
+    let (receiver, port) = (Receiver::start()?, Network::free()?.ports.server);
     let cluster = site(&receiver, port)?;
     let remote_heartbeat = remote_board(&cluster)?;
     let servers = [1, 2, 3].map(|host| (cluster.network.address(host), port).into());
@@ -330,7 +337,7 @@ fn the_board_port_allows_no_exception() -> Result<()> {
 }
 
 /// Registers a node that has `mark` in all that a board could read of it.
-fn register_marked(cluster: &SecureCluster, name: &str, site: Option<&str>, mark: &str) -> Result<()> {
+fn register_marked(cluster: &Cluster, name: &str, site: Option<&str>, mark: &str) -> Result<()> {
     let mut node = json!({
         "Node": name, "Address": cluster.network.address(30), "NodeMeta": {"note": mark},
         "Service": {"Service": "thermo", "Tags": [mark]}, "Check": {"Name": mark, "Status": "passing"},
@@ -343,9 +350,8 @@ fn register_marked(cluster: &SecureCluster, name: &str, site: Option<&str>, mark
 
 #[test]
 fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
-    let port = Network::free(1)?.ports.server;
-    let mut cluster = SecureCluster::create(1, &[], &json!({"lictor": {"board_port": port}}))?;
-    cluster.enable_acls()?;
+    let port = Network::free()?.ports.server;
+    let mut cluster = Cluster::secure().server_settings(json!({"lictor": {"board_port": port}})).start()?;
     // The anonymous token must not be a way around the site.
     let rules = r#"node_prefix "" { policy = "write" } service_prefix "" { policy = "write" }"#;
     cluster.request("PUT", "/v1/acl/policy", &json!({"Name": "all", "Rules": rules}).to_string())?;
@@ -382,7 +388,7 @@ fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
 
 #[test]
 fn a_board_that_registers_much_meets_its_quota_and_is_a_problem() -> Result<()> {
-    let cluster = SecureCluster::start(1)?;
+    let cluster = Cluster::secure().start()?;
     let servers = vec![(cluster.network.address(1), cluster.network.ports.server).into(); 3];
     let mut thief = Thief::remote(&cluster.provision(STOLEN, &[])?, cluster.network.address(9), servers)?;
     let mut rng = Rng::from_seed(&[1; 32]);
@@ -399,8 +405,8 @@ fn a_board_that_registers_much_meets_its_quota_and_is_a_problem() -> Result<()> 
 
 #[test]
 fn a_machine_with_the_labels_of_a_device_is_neither_listed_nor_removed() -> Result<()> {
-    let mut cluster = SecureCluster::start(1)?;
-    cluster.add_clients(1, &[], &json!({"node_meta": {"device": "udp", "board": "rpi4"}}))?;
+    let mut cluster = Cluster::secure().start()?;
+    cluster.add_client(Program::Lictor, &json!({"node_meta": {"device": "udp", "board": "rpi4"}}))?;
     let node = || cluster.get(&format!("/v1/catalog/node/{CLIENT}"));
     wait::until("the labels", RECOVERY_TIMEOUT, || {
         wait::check(node()?["Node"]["Meta"]["board"] == "rpi4", String::new)
@@ -416,7 +422,7 @@ fn a_machine_with_the_labels_of_a_device_is_neither_listed_nor_removed() -> Resu
 #[test]
 #[ignore = "waits for the deadline of a heartbeat"]
 fn all_servers_show_a_revoked_remote_board_as_late_and_then_name_its_token() -> Result<()> {
-    let cluster = SecureCluster::start(3)?;
+    let cluster = Cluster::secure().servers(3).start()?;
     remote_board(&cluster)?(10)?;
     let listed = cluster.manage(&["device", "list"])?;
     assert!(listed.contains("remote from 127.") && listed.contains(env!("CARGO_PKG_VERSION")), "{listed}");
@@ -436,7 +442,7 @@ fn all_servers_show_a_revoked_remote_board_as_late_and_then_name_its_token() -> 
 }
 
 /// Starts a server that has only the gossip key, as host `host`.
-fn impostor(cluster: &SecureCluster, host: u8, id: &str) -> Result<Process> {
+fn impostor(cluster: &Cluster, host: u8, id: &str) -> Result<Process> {
     let (name, ports) = (format!("z{host}"), cluster.network.ports);
     let config = json!({
         "server": true, "node_name": name, "node_id": id, "data_dir": cluster.path(&name),
@@ -453,7 +459,7 @@ fn impostor(cluster: &SecureCluster, host: u8, id: &str) -> Result<Process> {
 
 #[test]
 fn the_id_of_a_server_moves_only_with_its_certificate() -> Result<()> {
-    let mut cluster = SecureCluster::start(3)?;
+    let mut cluster = Cluster::secure().servers(3).start()?;
     let before = until("three voters", || {
         voters(&cluster).and_then(|voters| wait::check(voters.len() == 3, String::new).map(|()| voters))
     })?;
@@ -469,9 +475,9 @@ fn the_id_of_a_server_moves_only_with_its_certificate() -> Result<()> {
 
     // The real server moves and gets another name, while the impostor still has its ID.
     let (address, port) = (cluster.network.address(14), cluster.network.ports.server);
-    cluster.servers[2].process.kill()?;
+    cluster.servers[2].kill()?;
     cluster.servers[2].set(&json!({"bind_addr": address, "advertise_addr": address, "node_name": "moved"}))?;
-    cluster.servers[2].start()?;
+    cluster.servers[2].restart()?;
     let wanted = [format!("moved {address}:{port}"), before[0].clone(), before[1].clone()];
     wait::until("the moved server", RECOVERY_TIMEOUT, || {
         cluster.sees("moved", Status::Alive)?;
@@ -481,9 +487,13 @@ fn the_id_of_a_server_moves_only_with_its_certificate() -> Result<()> {
 
 #[test]
 fn a_client_is_renamed_and_moves_with_its_own_token() -> Result<()> {
-    let mut cluster = SecureCluster::start(1)?;
-    cluster.add_clients(1, &[], &json!({"leave_on_terminate": false}))?;
-    cluster.clients[0].request("PUT", "/v1/agent/service/register", &cluster.token, r#"{"Name": "web"}"#)?;
+    let mut cluster = Cluster::secure().start()?;
+    cluster.add_client(Program::Lictor, &json!({"leave_on_terminate": false}))?;
+    cluster.clients[0].http.with_token(&cluster.token).request(
+        "PUT",
+        "/v1/agent/service/register",
+        r#"{"Name": "web"}"#,
+    )?;
     until("the service", || cluster.shows_service(CLIENT, "web"))?;
     // The new token may not write the former name.
     let token = json!({"NodeIdentities": [{"NodeName": "renamed", "Datacenter": "dc1"}]});
@@ -492,9 +502,9 @@ fn a_client_is_renamed_and_moves_with_its_own_token() -> Result<()> {
     for (host, mut settings) in [(2, renamed), (5, json!({}))] {
         let address = cluster.network.address(host);
         (settings["bind_addr"], settings["advertise_addr"]) = (json!(address), json!(address));
-        cluster.clients[0].stop()?;
+        cluster.clients[0].terminate()?;
         cluster.clients[0].set(&settings)?;
-        cluster.clients[0].start()?;
+        cluster.clients[0].restart()?;
         wait::until("the service at its new place", RECOVERY_TIMEOUT, || {
             let found = cluster.get("/v1/health/service/web?passing")?;
             let node = &found[0]["Node"];
@@ -507,8 +517,7 @@ fn a_client_is_renamed_and_moves_with_its_own_token() -> Result<()> {
 
 #[test]
 fn a_large_request_counts_as_many_calls() -> Result<()> {
-    let mut cluster = SecureCluster::create(1, &[], &json!({}))?;
-    cluster.enable_acls()?;
+    let mut cluster = Cluster::secure().start()?;
     let (id, address) = ("55555555-5555-5555-5555-555555555555", cluster.network.address(24));
     let token = Settings::decode(&cluster.provision(STOLEN, &[])?)?.token.to_owned();
     let mut channel = Channel::open((cluster.network.address(1), cluster.network.ports.server).into(), &token)?;

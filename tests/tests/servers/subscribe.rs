@@ -22,7 +22,7 @@ fn subscriptions_agree_with_reads() {
     let library = clients::get("grpcio").unwrap();
     let settings = json!({ "acl": { "enabled": true, "default_policy": "allow" } });
     let start = |settings| {
-        let mut agent = Agent::start(Network::free(1).unwrap(), 1, Program::Lictor, Role::Server(1), settings).unwrap();
+        let mut agent = Agent::start(Network::free().unwrap(), 1, Program::Lictor, Role::Server(1), settings).unwrap();
         agent.ready().unwrap();
         agent
     };

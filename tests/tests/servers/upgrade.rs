@@ -4,8 +4,8 @@ use std::path::Path;
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     released::V0_1,
-    secure_cluster::SecureCluster,
     upgrade::{Upgrade, rest_of_line},
 };
 
@@ -27,7 +27,7 @@ fn shows_the_versions(upgrade: &Upgrade) -> Result<()> {
 }
 
 fn upgrade(old: &Path, leader_last: bool) -> Result<()> {
-    let mut upgrade = Upgrade::begin(SecureCluster::start_program(old, 3)?)?;
+    let mut upgrade = Upgrade::begin(Cluster::secure().release(old).servers(3).start()?)?;
     shows_the_versions(&upgrade)?;
     for _ in 0..3 {
         upgrade.next_server(leader_last)?;

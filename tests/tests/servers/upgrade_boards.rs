@@ -2,14 +2,14 @@
 
 use std::fs;
 
-use agent_tests::{Result, released::V0_3, secure_cluster::SecureCluster, subject::Program};
+use agent_tests::{Result, cluster::Cluster, released::V0_3, subject::Program};
 
 use crate::board_restore::{Fleet, refuses, says};
 
 #[test]
 fn images_rotations_and_revocations_of_0_3_become_records() -> Result<()> {
     let old = V0_3.program()?;
-    let mut fleet = Fleet(SecureCluster::start_program(&old, 1)?);
+    let mut fleet = Fleet(Cluster::secure().release(&old).start()?);
     fs::create_dir(fleet.0.path("boards"))?;
     fs::create_dir_all(fleet.0.path("cluster/boards.d/oven"))?;
     let key = format!("-update-key={}", fleet.0.run(&["keygen"])?.trim());

@@ -12,13 +12,13 @@ use std::{fs, path::Path, time::Duration};
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::SETTLE_TIMEOUT,
     ether::Switch,
     gateway::Gateway,
     http::{list, text},
     qemu::{Board, LM3S6965EVB, Network},
     released::{Release, V0_2, V0_3},
-    secure_cluster::SecureCluster,
     upgrade::{Upgrade, rest_of_line},
     wait,
 };
@@ -71,7 +71,7 @@ impl Site {
     fn start(release: Release) -> Result<Self> {
         LM3S6965EVB.firmware();
         let alerts = Alerts::start()?;
-        let mut cluster = SecureCluster::start_program(&release.program()?, 3)?;
+        let mut cluster = Cluster::secure().release(&release.program()?).servers(3).start()?;
         for server in &cluster.servers {
             fs::write(server.path("notify.json"), alerts.settings().to_string())?;
             server.set(&json!({"raft_snapshot_threshold": SNAPSHOT_ENTRIES, "raft_trailing_logs": 10}))?;
@@ -94,7 +94,7 @@ impl Site {
         })
     }
 
-    fn cluster(&self) -> &SecureCluster {
+    fn cluster(&self) -> &Cluster {
         &self.upgrade.cluster
     }
 
@@ -198,7 +198,8 @@ impl Site {
             watched.are_kept(self.cluster())?;
         }
         for server in &self.cluster().servers {
-            let silences = server.request("GET", "/v1/operator/silences?stale", &self.cluster().token, "")?;
+            let silences =
+                server.http.with_token(&self.cluster().token).request("GET", "/v1/operator/silences?stale", "")?;
             wait::check(silences == self.silences, || format!("{} has the silences {silences}", server.name))?;
         }
         self.shows_the_status()?;
@@ -210,7 +211,7 @@ impl Site {
         let Some(at) = self.cluster().servers.iter().position(|server| server.program != leader) else { return Ok(()) };
         let name = self.cluster().servers[at].name.clone();
         let program = self.cluster().servers[at].program.clone();
-        let snapshots = |site: &Site| site.cluster().servers[at].process.log().matches("restored the snapshot").count();
+        let snapshots = |site: &Site| site.cluster().servers[at].log().matches("restored the snapshot").count();
         let before = snapshots(self);
         self.upgrade.restart(&name, &program, SNAPSHOT_ENTRIES)?;
         wait::until(&format!("a snapshot at {name}"), SETTLE_TIMEOUT, || {

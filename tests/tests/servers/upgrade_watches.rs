@@ -5,11 +5,11 @@ use std::path::Path;
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     cluster::SETTLE_TIMEOUT,
     http::{list, text},
     receiver::Receiver,
     released::V0_3,
-    secure_cluster::SecureCluster,
     subject::Program,
     wait,
 };
@@ -20,9 +20,9 @@ const HOSTS: [&str; 3] = ["nas", "camera", "printer"];
 #[test]
 fn the_addresses_of_0_3_move_to_the_servers() -> Result<()> {
     let (old, new, page) = (V0_3.program()?, Program::Lictor.program()?, Receiver::start()?);
-    let mut cluster = SecureCluster::start_program(&old, 3)?;
+    let mut cluster = Cluster::secure().release(&old).servers(3).start()?;
     let url = page.url("/?apikey=s3cret");
-    let register = |cluster: &SecureCluster, name: &str| {
+    let register = |cluster: &Cluster, name: &str| {
         let flags = [&format!("-name={name}"), &format!("-http={url}"), "-address=127.0.0.1", "-interval=1s"];
         cluster.manage(&[&["services", "register"], &flags[..]].concat())
     };
@@ -70,17 +70,17 @@ fn the_addresses_of_0_3_move_to_the_servers() -> Result<()> {
     Ok(())
 }
 
-fn restart(cluster: &mut SecureCluster, at: usize, program: &Path) -> Result<()> {
+fn restart(cluster: &mut Cluster, at: usize, program: &Path) -> Result<()> {
     let server = &mut cluster.servers[at];
-    server.stop()?;
+    server.terminate()?;
     server.program = program.to_owned();
-    server.start()?;
+    server.restart()?;
     cluster.ready()?;
     wait::until("healthy servers", SETTLE_TIMEOUT, || cluster.get("/v1/operator/autopilot/health")).map(drop)
 }
 
 /// Lets all hosts fail and recover. Each must have one check, on its `node`.
-fn follow(cluster: &SecureCluster, page: &Receiver, node: fn(&str) -> &str) -> Result<()> {
+fn follow(cluster: &Cluster, page: &Receiver, node: fn(&str) -> &str) -> Result<()> {
     for (is_down, status) in [(true, "critical"), (false, "passing")] {
         page.set_down(is_down);
         for host in HOSTS {

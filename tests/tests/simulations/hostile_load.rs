@@ -39,7 +39,7 @@ fn a_million_hostile_messages_harm_nobody() {
 }
 
 fn run() -> Result<()> {
-    let network = ports::Network::free(ATTACKER)?;
+    let network = ports::Network::free()?;
     let plain = json!({ "datacenter": DATACENTER });
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &plain)?;
     let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &plain)?;
@@ -129,6 +129,6 @@ fn run() -> Result<()> {
 /// Does a push/pull while other programs hold most of the connections that both sides have room for.
 fn joins_among_strangers(client: &Agent, server: &Agent) -> Result<()> {
     let _sieges = [client, server].map(|agent| Siege::start(agent.gossip(), STRANGERS));
-    wait::until("a join among strangers", SETTLE_TIMEOUT, || client.command("join", &[&server.gossip().to_string()]))
+    wait::until("a join among strangers", SETTLE_TIMEOUT, || client.cli().run(&["join", &server.gossip().to_string()]))
         .map(drop)
 }

@@ -70,6 +70,7 @@ pub const MODULES: &[Module] = &[
     module("answers", Servers, 35),
     module("board_histories", Servers, 50),
     module("board_restore", Servers, 45),
+    module("builder", Servers, 60),
     // Its emulator needs minutes of processor time.
     Module { name: "boot_loader", area: Boards, seconds: 200, alone: false, long: true },
     // Building its firmware takes minutes, and so do its updates.

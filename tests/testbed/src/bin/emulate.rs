@@ -57,7 +57,7 @@ fn run() -> Result<()> {
     let chip = check_firmware(&read(elf)?).map_err(|why| format!("{} {why}", elf.display()))?;
 
     let switch = Switch::new(1);
-    let gateway = Gateway::new(&switch, &ports::Network::free(1)?)?;
+    let gateway = Gateway::new(&switch, &ports::Network::free()?)?;
     let (cable, wifi) = (switch.plug()?.1, settings.wifi);
     let address = gateway.address_of(NUMBER);
     match chip {

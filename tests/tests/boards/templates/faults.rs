@@ -113,7 +113,7 @@ fn build() -> Result<Built> {
 static BUILT: LazyLock<Built> = LazyLock::new(|| build().unwrap());
 
 struct Site {
-    cluster: SecureCluster,
+    cluster: Cluster,
     owner: Owner,
 }
 
@@ -206,7 +206,7 @@ fn a_release_without_the_update_task_is_rolled_back() -> Result<()> {
     let site = Site::new(Fault::None)?;
     let (mut board, _gateway, _switch) = site.plug_in()?;
     site.sign(1, Fault::NoUpdateTask)?;
-    let mut update = site.cluster.command(&["device", "update", "-cluster=cluster", "release"])?;
+    let mut update = site.cluster.command(&["device", "update", "-cluster=cluster", "release"]);
     let mut update = update.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     // Each wait of the command has a limit.
     for line in BufReader::new(update.stdout.take().ok_or("it is a pipe")?).lines() {

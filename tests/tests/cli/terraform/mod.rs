@@ -38,7 +38,7 @@ const UNSUPPORTED: [&str; 9] = [
 fn the_plan_after_an_apply_is_empty() {
     let program = clients::get("terraform").unwrap().join("terraform");
     let mirror = json!(clients::get("terraform-provider-consul").unwrap());
-    let (network, folder) = (Network::free(2).unwrap(), tempfile::tempdir().unwrap());
+    let (network, folder) = (Network::free().unwrap(), tempfile::tempdir().unwrap());
     let acl = json!({ "enabled": true, "default_policy": "deny", "tokens": { "master": ROOT, "agent": ROOT } });
     let settings = json!({ "acl": acl, "connect": { "enabled": true } });
     let mut agent = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings).unwrap();

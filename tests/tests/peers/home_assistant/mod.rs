@@ -140,7 +140,7 @@ fn run(entities: usize) -> Vec<Value> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let mut house = House::new(entities, now);
     let rounds = rounds::all(&mut house);
-    let network = Network::free(2).unwrap();
+    let network = Network::free().unwrap();
     // Home Assistant would miss retained messages otherwise.
     let more = "max_queued_messages 1000000\n";
     let mut broker = Broker::start((network.address(2), network.ports.serf_wan).into(), more).unwrap();

@@ -12,8 +12,8 @@ use std::{
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     http::{list, text},
-    secure_cluster::SecureCluster,
     wait,
 };
 
@@ -43,8 +43,8 @@ pub enum End {
 }
 
 /// Starts a cluster, and puts the stand-in beside its directory.
-pub fn start() -> Result<SecureCluster> {
-    let cluster = SecureCluster::start(1)?;
+pub fn start() -> Result<Cluster> {
+    let cluster = Cluster::secure().start()?;
     fs::write(cluster.path("blank"), [0xff; agent_embedded::provision::MAX_IMAGE])?;
     fs::write(cluster.path("probe-rs"), PROBE)?;
     fs::set_permissions(cluster.path("probe-rs"), fs::Permissions::from_mode(0o755))?;
@@ -52,11 +52,11 @@ pub fn start() -> Result<SecureCluster> {
 }
 
 /// Runs a command whose words have no spaces. `meanwhile` is called before each request, and at the end.
-pub fn run(cluster: &SecureCluster, line: &str, kill: Option<Kill>, mut meanwhile: impl FnMut()) -> Result<End> {
+pub fn run(cluster: &Cluster, line: &str, kill: Option<Kill>, mut meanwhile: impl FnMut()) -> Result<End> {
     let relay = TcpListener::bind((cluster.network.address(1), 0))?;
     relay.set_nonblocking(true)?;
     let output = File::create(cluster.path("said"))?;
-    let mut command = cluster.command(&line.split_whitespace().collect::<Vec<_>>())?;
+    let mut command = cluster.command(&line.split_whitespace().collect::<Vec<_>>());
     command.env("CONSUL_HTTP_ADDR", relay.local_addr()?.to_string()).env("CONSUL_HTTP_TOKEN", &cluster.token);
     command.env("PATH", format!("{}:{}", cluster.path("").display(), std::env::var("PATH")?));
     let mut child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?;
@@ -101,7 +101,7 @@ pub fn run(cluster: &SecureCluster, line: &str, kill: Option<Kill>, mut meanwhil
 }
 
 /// Sends the caller's request on, and returns the connection with the answer.
-fn forward(cluster: &SecureCluster, caller: &TcpStream) -> Result<TcpStream> {
+fn forward(cluster: &Cluster, caller: &TcpStream) -> Result<TcpStream> {
     let server = TcpStream::connect(cluster.servers[0].http.address())?;
     server.set_read_timeout(Some(TIMEOUT))?;
     let from = caller.try_clone()?;

@@ -10,7 +10,7 @@ use agent_embedded::{
 use agent_tests::{
     Result,
     channel::{self, Channel, HEARTBEAT},
-    secure_cluster::SecureCluster,
+    cluster::Cluster,
 };
 use serde_json::json;
 
@@ -45,14 +45,14 @@ impl Hardware {
     }
 
     /// Starts with the settings in its flash.
-    pub fn power_on(&mut self, cluster: &SecureCluster) -> Result<()> {
+    pub fn power_on(&mut self, cluster: &Cluster) -> Result<()> {
         self.trial = None;
         self.metadata.status = Status::Idle;
         self.register(cluster)
     }
 
     /// Carries out the order that the cluster has for it, if that is new.
-    pub fn obey(&mut self, cluster: &SecureCluster) -> Result<()> {
+    pub fn obey(&mut self, cluster: &Cluster) -> Result<()> {
         let Settings { node_name, token, .. } = self.settings();
         let path = format!("/v1/kv/lictor/updates/{node_name}?raw");
         let order = cluster.servers[0].http.send("GET", &path, token, "")?.body_mut().read_to_vec()?;
@@ -77,7 +77,7 @@ impl Hardware {
         self.register(cluster)
     }
 
-    fn register(&mut self, cluster: &SecureCluster) -> Result<()> {
+    fn register(&mut self, cluster: &Cluster) -> Result<()> {
         self.starts += 1;
         let Settings { node_name, token, .. } = self.settings();
         let mut channel =

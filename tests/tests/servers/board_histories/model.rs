@@ -6,9 +6,9 @@ use agent_core::rand::Rng;
 use agent_embedded::provision::{MoreSettings, Settings};
 use agent_tests::{
     Result,
+    cluster::Cluster,
     http::{list, text},
     is_long,
-    secure_cluster::SecureCluster,
     sim::model::seed_bytes,
     wait::{self, check},
 };
@@ -56,7 +56,7 @@ enum Task {
 }
 
 struct User {
-    cluster: SecureCluster,
+    cluster: Cluster,
     rng: Rng,
     public_key: String,
     step: usize,
@@ -270,7 +270,7 @@ impl User {
             self.attempt(&format!("snapshot restore {file}"))?;
         } else {
             println!("{file} is restored on another computer. The disks were lost: {has_lost_disks}");
-            let mut command = self.cluster.command(&["snapshot", "restore", &format!("../{file}")])?;
+            let mut command = self.cluster.command(&["snapshot", "restore", &format!("../{file}")]);
             let done = command
                 .current_dir(self.cluster.path("cluster"))
                 .env("CONSUL_HTTP_TOKEN", &self.cluster.token)

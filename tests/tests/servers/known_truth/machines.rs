@@ -3,9 +3,9 @@
 use agent_tests::Result;
 
 use super::{
-    cluster::{BOARD, Cluster, NAS, SENSOR},
+    cluster::{BOARD, NAS, SENSOR},
+    run::Run,
     subject::{Source, Subject},
-    truth::Truth,
 };
 
 /// Temperatures in tenths of a degree. The board's check is critical from 40 °C.
@@ -25,52 +25,54 @@ pub enum Change {
 impl Change {
     pub const ALL: [Change; 3] = [Change::ClientPower, Change::BoardPower, Change::Sensor];
 
-    pub fn toggle(self, cluster: &mut Cluster, truth: &mut Truth) -> Result<()> {
-        if truth.is_down(&self.subject(), truth.now()) {
-            self.recover(cluster, truth)
-        } else {
-            self.fail(cluster, truth)
-        }
-    }
-
-    /// Begins an outage, unless the machine is off already.
-    pub fn fail(self, cluster: &mut Cluster, truth: &mut Truth) -> Result<()> {
-        let subject = self.subject();
-        if truth.is_down(&Subject::node(&subject.node), truth.now()) {
-            return Ok(());
-        }
-        match self {
-            Change::ClientPower => cluster.nas.kill()?,
-            Change::BoardPower => {
-                cluster.board.power_off();
-                // The board starts with a cool sensor.
-                truth.recover(&Change::Sensor.subject());
-            }
-            Change::Sensor => cluster.board.set_sensor(HOT),
-        }
-        truth.fail(&subject);
-        Ok(())
-    }
-
-    fn recover(self, cluster: &mut Cluster, truth: &mut Truth) -> Result<()> {
-        let subject = self.subject();
-        if truth.outages_of(&subject).count() >= MAX_OUTAGES {
-            return Ok(());
-        }
-        truth.recover(&subject);
-        match self {
-            Change::ClientPower => cluster.nas.restart()?,
-            Change::BoardPower => cluster.board.power_on(),
-            Change::Sensor => cluster.board.set_sensor(COOL),
-        }
-        Ok(())
-    }
-
     fn subject(self) -> Subject {
         match self {
             Change::ClientPower => Subject::node(NAS),
             Change::BoardPower => Subject::node(BOARD),
             Change::Sensor => Subject::new(Source::Agent, BOARD, SENSOR),
         }
+    }
+}
+
+impl Run<'_> {
+    pub fn toggle(&mut self, change: Change) -> Result<()> {
+        if self.truth.is_down(&change.subject(), self.truth.now()) {
+            self.switch_on(change)
+        } else {
+            self.switch_off(change)
+        }
+    }
+
+    /// Begins an outage, unless the machine is off already.
+    pub fn switch_off(&mut self, change: Change) -> Result<()> {
+        let subject = change.subject();
+        if self.truth.is_down(&Subject::node(&subject.node), self.truth.now()) {
+            return Ok(());
+        }
+        match change {
+            Change::ClientPower => self.cluster.clients[1].kill()?,
+            Change::BoardPower => {
+                self.board.power_off();
+                // The board starts with a cool sensor.
+                self.truth.recover(&Change::Sensor.subject());
+            }
+            Change::Sensor => self.board.set_sensor(HOT),
+        }
+        self.truth.fail(&subject);
+        Ok(())
+    }
+
+    fn switch_on(&mut self, change: Change) -> Result<()> {
+        let subject = change.subject();
+        if self.truth.outages_of(&subject).count() >= MAX_OUTAGES {
+            return Ok(());
+        }
+        self.truth.recover(&subject);
+        match change {
+            Change::ClientPower => self.cluster.clients[1].restart()?,
+            Change::BoardPower => self.board.power_on(),
+            Change::Sensor => self.board.set_sensor(COOL),
+        }
+        Ok(())
     }
 }

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use agent_tests::faults::Fault;
+
 use super::{
-    faults::Fault,
     subject::{Source, Subject},
     truth::{NEVER, Span, Time, Truth},
 };

@@ -1,46 +1,64 @@
-//! Plays a schedule, and probes the leader meanwhile. One thread does both, so the order of all actions is known.
+//! The workload: it plays the outages of a schedule, and probes the leader meanwhile.
 
-use std::{fs, thread, time::Duration};
+use std::{fs, time::Duration};
 
-use agent_tests::{Result, cluster::START_TIMEOUT, peers, wait};
-use serde_json::Value;
+use agent_tests::{
+    Result,
+    cluster::{Builder, Cluster, START_TIMEOUT},
+    faults::{self, Event, Fault, Step, Workload},
+    peers,
+    qemu::Board,
+    wait,
+};
 
 use super::{
-    cluster::{Cluster, Disks},
-    faults::Fault,
+    cluster::{self, BOARD},
     inbox::Inbox,
     margins::{AFTER, BATCH, FLAPPING, RETRY, SYNC_AFTER_RESTORE},
+    outages::Outages,
     schedule::Schedule,
     subject::Source,
     truth::{Time, Truth},
     verdict::Verdict,
-    workload::Workload,
 };
 
-const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest time from the last fault to the last message, unless a problem flaps.
 const END_TIMEOUT: Duration = RETRY.saturating_add(AFTER).saturating_add(BATCH);
 
-pub struct Run {
+pub struct Run<'a> {
     pub cluster: Cluster,
-    pub workload: Workload,
+    pub board: Board,
+    pub outages: Outages,
     pub truth: Truth,
     pub inbox: Inbox,
-    /// The archive for the next restore, and when it was saved.
-    pub snapshot: Option<(Time, Vec<u8>)>,
+    /// When the archive for the next restore was saved.
+    pub snapshot_time: Time,
     pub violations: Vec<String>,
+    schedule: &'a Schedule,
     /// The position of the leader, if the last probe and all writes after it have succeeded.
     leader: Option<usize>,
 }
 
 /// Plays a schedule on a new cluster. If that fails, it prints the timeline, and the error lists all violations.
-pub fn play(schedule: &Schedule, disks: Disks) -> Result<()> {
-    let cluster = Cluster::start(schedule.servers, disks)?;
-    let workload = Workload::register(schedule, &cluster)?;
-    cluster.enable_alerts()?;
-    let (truth, inbox) = (Truth::new(), Inbox::default());
-    let mut run = Run { cluster, workload, truth, inbox, snapshot: None, violations: Vec::new(), leader: None };
-    if let Err(error) = run.play_steps(schedule).and_then(|()| run.settle()) {
+pub fn play(mut schedule: Schedule, mut builder: Builder<'_>) -> Result<()> {
+    if faults::can_fill_disks(&mut schedule.steps) {
+        builder = builder.disks();
+    }
+    let (cluster, board) = cluster::start(builder.servers(schedule.servers))?;
+    let outages = Outages::register(&schedule, &cluster)?;
+    cluster::enable_alerts(&cluster)?;
+    let mut run = Run {
+        cluster,
+        board,
+        outages,
+        truth: Truth::new(),
+        inbox: Inbox::default(),
+        snapshot_time: Time::ZERO,
+        violations: Vec::new(),
+        schedule: &schedule,
+        leader: None,
+    };
+    if let Err(error) = faults::play(&mut run, &schedule.steps).and_then(|()| run.settle()) {
         run.violations.push(format!("the run has stopped: {error}"));
     }
     run.violations.extend(run.verdict().of_messages());
@@ -49,66 +67,13 @@ pub fn play(schedule: &Schedule, disks: Disks) -> Result<()> {
     if run.violations.is_empty() {
         return Ok(());
     }
-    run.report(schedule)?;
+    run.report()?;
     Err(run.violations.join("\n").into())
 }
 
-impl Run {
-    /// Lets the workload go on for this long.
-    pub fn pass(&mut self, length: Duration) -> Result<()> {
-        self.pass_until(length, |_| false).map(drop)
-    }
-
-    /// Lets the workload go on until a condition holds. Returns false if it does not within `limit`.
-    pub fn pass_until(&mut self, limit: Duration, condition: impl Fn(&Run) -> bool) -> Result<bool> {
-        let deadline = self.truth.now() + limit;
-        while self.truth.now() < deadline {
-            self.tick()?;
-            if condition(self) {
-                return Ok(true);
-            }
-            thread::sleep(PROBE_INTERVAL);
-        }
-        Ok(false)
-    }
-
-    pub fn wait_for_leader(&mut self) -> Result<usize> {
-        self.pass_until(START_TIMEOUT, |run| run.leader.is_some())?;
-        Ok(self.leader.ok_or("no leader works")?)
-    }
-
-    fn play_steps(&mut self, schedule: &Schedule) -> Result<()> {
-        for (number, step) in schedule.steps.iter().enumerate() {
-            if step.saves_snapshot {
-                self.save_snapshot()?;
-            }
-            if let Some(change) = step.change {
-                change.toggle(&mut self.cluster, &mut self.truth)?;
-            }
-            self.workload.begin_step(self.truth.now(), number);
-            self.pass(step.lead)?;
-            self.disturb(step)?;
-            self.wait_for_leader()?;
-        }
-        Ok(())
-    }
-
-    /// Waits until the open alerts and `lictor status` show what is dead.
-    fn settle(&mut self) -> Result<()> {
-        let is_settled =
-            |run: &Run| run.workload.is_done() && run.inbox.has_all_histories() && run.verdict().of_end().is_empty();
-        self.pass_until(END_TIMEOUT, is_settled)?;
-        if self.truth.faults_of(&[Fault::Restore]).next().is_some() {
-            self.pass_until(SYNC_AFTER_RESTORE - RETRY, is_settled)?;
-        }
-        if self.inbox.open().any(|alert| self.inbox.has_returned(alert)) {
-            self.pass_until(FLAPPING, is_settled)?;
-        }
-        self.violations.extend(self.verdict().of_end());
-        let leader = self.wait_for_leader()?;
-        let status: Value = serde_json::from_str(&self.cluster.servers[leader].command("status", &["-format=json"])?)?;
-        self.violations.extend(self.verdict().of_status(&status));
-        wait::check(self.workload.is_done(), || "a service still waits for its loss, or for the alert about it".into())
+impl Workload for Run<'_> {
+    fn cluster(&mut self) -> &mut Cluster {
+        &mut self.cluster
     }
 
     fn tick(&mut self) -> Result<()> {
@@ -118,19 +83,61 @@ impl Run {
             self.truth.note(format!("  {error}"));
         }
         self.leader = leader.ok();
-        self.workload.advance(Source::Servers, &self.cluster.app.http, &self.inbox, &mut self.truth)?;
-        self.workload.advance(Source::Agent, &self.cluster.app.http, &self.inbox, &mut self.truth)
+        let app = &self.cluster.clients[0].http;
+        self.outages.advance(Source::Servers, app, &self.inbox, &mut self.truth)?;
+        self.outages.advance(Source::Agent, app, &self.inbox, &mut self.truth)
+    }
+
+    fn before(&mut self, number: usize, step: &Step) -> Result<()> {
+        if let Some(change) = self.schedule.work[number].change {
+            self.toggle(change)?;
+        }
+        self.outages.begin_step(self.truth.now(), number);
+        self.pass(step.lead)
+    }
+
+    fn during(&mut self, step: &Step, length: Duration) -> Result<()> {
+        if Fault::DISKS.contains(&step.fault) { self.wait_for_disk_alert() } else { self.pass(length) }
+    }
+
+    fn note(&mut self, event: Event<'_>) -> Result<()> {
+        self.follow(event)
+    }
+
+    fn wait_for_leader(&mut self) -> Result<usize> {
+        self.pass_until(START_TIMEOUT, |run| run.leader.is_some())?;
+        Ok(self.leader.ok_or("no leader works")?)
+    }
+}
+
+impl Run<'_> {
+    /// Waits until the open alerts and `lictor status` show what is dead.
+    fn settle(&mut self) -> Result<()> {
+        let is_settled =
+            |run: &Run| run.outages.is_done() && run.inbox.has_all_histories() && run.verdict().of_end().is_empty();
+        self.pass_until(END_TIMEOUT, is_settled)?;
+        if self.truth.faults_of(&[Fault::Restore]).next().is_some() {
+            self.pass_until(SYNC_AFTER_RESTORE - RETRY, is_settled)?;
+        }
+        if self.inbox.open().any(|alert| self.inbox.has_returned(alert)) {
+            self.pass_until(FLAPPING, is_settled)?;
+        }
+        self.violations.extend(self.verdict().of_end());
+        let leader = self.wait_for_leader()?;
+        let status = self.cluster.servers[leader].cli().json("status -format=json")?;
+        self.violations.extend(self.verdict().of_status(&status));
+        wait::check(self.outages.is_done(), || "a service still waits for its loss, or for the alert about it".into())
     }
 
     /// Finds the working leader, and makes the requests that need one. No server forwards them, so none is applied late.
     fn probe(&mut self) -> Result<usize> {
-        let at = self.cluster.working_leader().ok_or("no leader works")?;
+        let at = cluster::working_leader(&self.cluster).ok_or("no leader works")?;
         let leader = &self.cluster.servers[at];
         self.truth.add_probe(&leader.http.get("/v1/health/state/critical")?, &leader.http.get("/v1/catalog/services")?);
         if self.leader != Some(at) {
             self.truth.note_election(&leader.name);
         }
-        self.workload.advance(Source::CatalogApi, &leader.http, &self.inbox, &mut self.truth)?;
+        self.outages.advance(Source::CatalogApi, &leader.http, &self.inbox, &mut self.truth)?;
         self.inbox.read_histories(&self.truth, &leader.http)?;
         Ok(at)
     }
@@ -140,7 +147,8 @@ impl Run {
     }
 
     /// Prints the timeline, and saves it with the logs.
-    fn report(&mut self, schedule: &Schedule) -> Result<()> {
+    fn report(&mut self) -> Result<()> {
+        let schedule = self.schedule;
         self.truth.timeline.sort_by_key(|(time, _)| *time);
         let mut lines: Vec<String> =
             self.truth.timeline.iter().map(|(time, event)| format!("{:6.1} {event}", time.as_secs_f32())).collect();
@@ -149,7 +157,9 @@ impl Run {
         let name = format!("servers-{}-faults-{}-seed-{}", schedule.servers, schedule.steps.len(), schedule.seed);
         let folder = peers::root().join("target/known-truth").join(name);
         println!("{schedule}, with logs in {}:\n{timeline}", folder.display());
-        self.cluster.save_logs(&folder)?;
+        fs::create_dir_all(&folder)?;
+        self.cluster.agents().try_for_each(|agent| fs::write(folder.join(&agent.name), agent.log()))?;
+        fs::write(folder.join(BOARD), self.board.log())?;
         Ok(fs::write(folder.join("timeline"), timeline)?)
     }
 }

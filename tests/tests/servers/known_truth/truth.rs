@@ -6,10 +6,13 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use agent_tests::http::{list, text};
+use agent_tests::{
+    faults::Fault,
+    http::{list, text},
+};
 use serde_json::Value;
 
-use super::{cluster::PROBE_TIMEOUT, faults::Fault, subject::Subject};
+use super::{cluster::PROBE_TIMEOUT, subject::Subject};
 
 pub type Time = Duration;
 pub type Span = Range<Time>;
@@ -98,12 +101,13 @@ impl Truth {
         self.faults.push((fault, self.now()..NEVER));
     }
 
-    pub fn end_fault(&mut self, fault: Fault) {
+    /// Ends the last fault, and returns its span.
+    pub fn end_fault(&mut self, fault: Fault) -> Span {
         self.note(format!("FAULT {fault:?} ends"));
         let now = self.now();
-        if let Some((_, span)) = self.faults.iter_mut().rfind(|(other, _)| *other == fault) {
-            span.end = now;
-        }
+        let (_, span) = self.faults.last_mut().expect("a fault begins before it ends");
+        span.end = now;
+        span.clone()
     }
 
     /// Records a successful probe, with the catalog's critical checks and its services.

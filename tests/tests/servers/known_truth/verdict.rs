@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use agent_tests::http::text;
+use agent_tests::{faults::Fault, http::text};
 use serde_json::Value;
 
 use super::{
-    faults::Fault,
     inbox::{Alert, Inbox},
     margins::{self, AFTER, BATCH, GAP, NOTICE, PROBE_DELAY, RESOLUTION},
     subject::{Source, Subject},

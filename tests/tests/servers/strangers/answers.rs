@@ -80,7 +80,7 @@ fn run_checks(settings: &Value, mock: &Mock, definitions: &[Value]) -> Result<()
         check
     };
     settings["checks"] = (0..CHECKS).map(check).collect();
-    let agent = Agent::start(Network::free(1)?, 1, Program::Lictor, Role::Client(0), &settings)?;
+    let agent = Agent::start(Network::free()?, 1, Program::Lictor, Role::Client(0), &settings)?;
     let (mut has_passed, mut failures) = (false, BTreeSet::new());
     let wanted = count(3 * CHECKS as u32);
     let result = wait::until("enough answers", 4 * TIMEOUT, || {
@@ -138,7 +138,7 @@ fn to_alerts() -> Result<()> {
         let mock = Mock::start(answer_http)?;
         let url = format!("http://{}/api/v2/alerts", mock.address);
         let notify = json!({"url": url, "format": "alertmanager", "heartbeat_url": url});
-        let agent = server(Network::free(1)?, &json!({"lictor": {"notify": notify}}))?;
+        let agent = server(Network::free()?, &json!({"lictor": {"notify": notify}}))?;
         let test = || {
             let mut reactions = BTreeSet::new();
             for _ in 0..count(200) {

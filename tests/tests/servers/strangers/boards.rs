@@ -12,7 +12,7 @@ use super::*;
 #[test]
 fn reports_of_sleeping_devices() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free(1)?, &json!({"lictor": {"devices": {"address": "127.0.0.1", "port": 8304}}}))?;
+        let agent = server(Network::free()?, &json!({"lictor": {"devices": {"address": "127.0.0.1", "port": 8304}}}))?;
         agent_tests::devices::lictor(&agent, &["device", "add", "door"])?;
         survived(&agent, send_reports(&agent))
     })
@@ -46,8 +46,7 @@ fn send_reports(agent: &Agent) -> Result<()> {
 fn handshakes_of_the_channel() -> Result<()> {
     isolated(|| {
         let mut cluster =
-            agent_tests::secure_cluster::SecureCluster::create(1, &[], &json!({"lictor": {"board_port": 8304}}))?;
-        cluster.enable_acls()?;
+            agent_tests::cluster::Cluster::secure().settings(json!({"lictor": {"board_port": 8304}})).start()?;
         // This creates the role.
         cluster.provision("pump", &[])?;
         let token = cluster.request("PUT", "/v1/acl/token", r#"{"Roles": [{"Name": "lictor-board"}]}"#)?;
@@ -56,7 +55,7 @@ fn handshakes_of_the_channel() -> Result<()> {
         let ports = [8304, cluster.network.ports.server].map(|port| SocketAddr::new(cluster.network.address(1), port));
         let result = ports.into_iter().try_for_each(|port| send_hellos(port, &hello));
         let answer = cluster.get("/v1/agent/members");
-        no_panic(&cluster.servers[0].process.log())?;
+        no_panic(&cluster.servers[0].log())?;
         answer.and(result)
     })
 }

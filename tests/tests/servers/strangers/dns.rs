@@ -98,7 +98,7 @@ fn socket(to: SocketAddr) -> Result<UdpSocket> {
 #[test]
 fn queries() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free(1)?, &json!({"services": [{"name": "web", "tags": ["v1"], "port": 80}]}))?;
+        let agent = server(Network::free()?, &json!({"services": [{"name": "web", "tags": ["v1"], "port": 80}]}))?;
         survived(&agent, send_queries(agent.dns()))
     })
 }
@@ -161,7 +161,7 @@ fn replies_of_recursors() -> Result<()> {
         let by_udp = UdpSocket::bind(by_tcp.address)?;
         by_udp.set_read_timeout(Some(TIMEOUT))?;
         let settings = json!({"recursors": [by_tcp.address], "services": [{"name": "db", "address": "db.example"}]});
-        let agent = server(Network::free(1)?, &settings)?;
+        let agent = server(Network::free()?, &settings)?;
         wait::until("the service", TIMEOUT, || agent.shows_service(&agent.name, "db"))?;
         survived(&agent, ask_recursor(agent.dns(), &by_udp, &by_tcp))
     })

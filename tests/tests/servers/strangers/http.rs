@@ -49,7 +49,7 @@ fn request(method: &str, path: &[u8], body: &[u8], is_chunked: bool) -> Vec<u8> 
 #[test]
 fn requests() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free(1)?, &json!({"ui": true}))?;
+        let agent = server(Network::free()?, &json!({"ui": true}))?;
         survived(&agent, send_requests(agent.http.address()))
     })
 }
@@ -88,7 +88,7 @@ pub fn read_head(mut stream: &TcpStream) -> Result<()> {
 #[test]
 fn logins_and_the_keys_of_identity_providers() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free(1)?, &json!({"acl": {"enabled": true, "tokens": {"master": "root"}}}))?;
+        let agent = server(Network::free()?, &json!({"acl": {"enabled": true, "tokens": {"master": "root"}}}))?;
         wait::until("the token", TIMEOUT, || agent.http.get("/v1/acl/token/self?token=root"))?;
         survived(&agent, log_in(&agent))
     })

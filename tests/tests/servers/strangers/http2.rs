@@ -85,7 +85,7 @@ pub fn damaged(damage: &mut Damage, frames: &[Frame]) -> Vec<u8> {
 #[test]
 fn subscriptions() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free(1)?, &json!({}))?;
+        let agent = server(Network::free()?, &json!({}))?;
         survived(&agent, subscribe(rpc::port(&agent)))
     })
 }

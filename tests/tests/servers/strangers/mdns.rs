@@ -49,7 +49,7 @@ fn beside_agent(mut settings: Value, test: impl FnOnce(&Agent, Device) -> Result
     settings["bind_addr"] = json!(AGENT);
     settings["node_id"] = NODE_ID.into();
     here.inside(|| {
-        let agent = Agent::start(Network::free(1)?, 1, Program::Lictor, Role::Client(0), &settings)?;
+        let agent = Agent::start(Network::free()?, 1, Program::Lictor, Role::Client(0), &settings)?;
         wait::until("the agent", TIMEOUT, || agent.http.get("/v1/agent/members"))?;
         survived(&agent, test(&agent, device))
     })

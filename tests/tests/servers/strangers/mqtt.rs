@@ -99,7 +99,7 @@ fn packets_and_messages() -> Result<()> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
         let devices = json!({"port": -1, "mqtt": format!("mqtt://{}", listener.local_addr()?)});
-        let agent = server(Network::free(1)?, &json!({"lictor": {"devices": devices}}))?;
+        let agent = server(Network::free()?, &json!({"lictor": {"devices": devices}}))?;
         survived(&agent, serve(&agent, &listener))
     })
 }

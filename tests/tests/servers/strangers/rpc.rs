@@ -52,7 +52,7 @@ fn calls_streams_and_snapshots() -> Result<()> {
     isolated(|| {
         // A damaged call may become a blocking query.
         let settings = json!({"connect": {"enabled": true}, "max_query_time": "10ms"});
-        let agent = server(Network::free(1)?, &settings)?;
+        let agent = server(Network::free()?, &settings)?;
         survived(&agent, send_calls(&agent))
     })
 }
@@ -97,7 +97,7 @@ fn send_calls(agent: &Agent) -> Result<()> {
 #[test]
 fn gossip_between_datacenters() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free(1)?, &json!({}))?;
+        let agent = server(Network::free()?, &json!({}))?;
         let door = SocketAddr::new(agent.gossip().ip(), agent.network.ports.serf_wan);
         let victim = Victim { name: format!("{}.dc1", agent.name), door, key: None, burst: 64, datacenter: "dc9" };
         // After each burst, it waits for the answer to a ping.

@@ -140,7 +140,7 @@ impl ServerCertVerifier for Anybody {
 #[test]
 fn handshakes_and_client_certificates() -> Result<()> {
     isolated(|| {
-        let (files, network) = (Files::create()?, Network::free(1)?);
+        let (files, network) = (Files::create()?, Network::free()?);
         let mut settings = files.settings();
         let ports = network.ports;
         settings["verify_incoming"] = true.into();

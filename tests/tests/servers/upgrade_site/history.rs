@@ -3,8 +3,8 @@
 use agent_tests::{
     Result,
     cluster::SETTLE_TIMEOUT,
+    cluster::{Agent, Cluster},
     http::{list, text},
-    secure_cluster::{SecureCluster, Server},
     wait,
 };
 use serde_json::Value;
@@ -22,7 +22,7 @@ pub struct History {
 
 impl History {
     /// Checks that each server has all earlier entries unchanged, the outage of the node `recovered`, and no false one.
-    pub fn is_kept(&mut self, cluster: &SecureCluster, recovered: &str) -> Result<()> {
+    pub fn is_kept(&mut self, cluster: &Cluster, recovered: &str) -> Result<()> {
         let mut newest = Vec::new();
         for server in &cluster.servers {
             newest = wait::until(&format!("the history of {}", server.name), SETTLE_TIMEOUT, || {
@@ -37,7 +37,7 @@ impl History {
     }
 
     /// Waits until all entries about `nodes` that were open have an end, and still their beginning.
-    pub fn has_ended(&self, cluster: &SecureCluster, nodes: &[&str]) -> Result<()> {
+    pub fn has_ended(&self, cluster: &Cluster, nodes: &[&str]) -> Result<()> {
         wait::until("the ends in the history", SETTLE_TIMEOUT, || {
             let entries = read(cluster, &cluster.servers[0])?;
             for earlier in self.entries.iter().filter(|entry| nodes.contains(&text(entry, "Node"))) {
@@ -77,8 +77,8 @@ fn of<'a>(entries: &'a [Value], node: &str) -> impl Iterator<Item = &'a Value> {
 
 /// Returns the server's own entries, without those about servers: a restart may count as a failure. Only old servers list
 /// the short wait before a board has joined.
-fn read(cluster: &SecureCluster, server: &Server) -> Result<Vec<Value>> {
-    let history = server.request("GET", "/v1/health/history?stale&limit=5000", &cluster.token, "")?;
+fn read(cluster: &Cluster, server: &Agent) -> Result<Vec<Value>> {
+    let history = server.http.with_token(&cluster.token).request("GET", "/v1/health/history?stale&limit=5000", "")?;
     let mut entries = list(&history["Entries"]).to_vec();
     entries.retain(|entry| !text(entry, "Node").starts_with("server-"));
     entries.retain(|entry| entry["Kind"] != "never-joined" || entry["Node"] == "drawer");

@@ -2,9 +2,9 @@
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     http::{list, text},
     receiver::Receiver,
-    secure_cluster::SecureCluster,
     wait,
 };
 use serde_json::Value;
@@ -20,7 +20,7 @@ pub struct Watched {
 
 impl Watched {
     /// Registers both with the old command, and waits for the camera's alert.
-    pub fn register(cluster: &SecureCluster, alerts: &mut Alerts) -> Result<Self> {
+    pub fn register(cluster: &Cluster, alerts: &mut Alerts) -> Result<Self> {
         let (printer, camera) = (Receiver::start()?, Receiver::start()?);
         camera.set_down(true);
         for (name, page) in [("printer", &printer), ("camera", &camera)] {
@@ -32,7 +32,7 @@ impl Watched {
     }
 
     /// Checks that both have their status, that the checks still run, and that the outage has its beginning.
-    pub fn are_kept(&self, cluster: &SecureCluster) -> Result<()> {
+    pub fn are_kept(&self, cluster: &Cluster) -> Result<()> {
         let requests = self.printer.requests().len();
         wait::until("the watched addresses", TIMEOUT, || {
             for (name, status) in [("printer", "passing"), ("camera", "critical")] {
@@ -46,7 +46,7 @@ impl Watched {
     }
 
     /// Ends the old alert, gives both addresses to the servers, and causes a new alert.
-    pub fn recover_and_move(&self, cluster: &SecureCluster, alerts: &mut Alerts) -> Result<()> {
+    pub fn recover_and_move(&self, cluster: &Cluster, alerts: &mut Alerts) -> Result<()> {
         self.camera.set_down(false);
         alerts.expect(&["camera"], "resolved")?;
         cluster.manage(&["services", "move"])?;
@@ -55,7 +55,7 @@ impl Watched {
     }
 }
 
-fn first_outage(cluster: &SecureCluster) -> Result<Value> {
+fn first_outage(cluster: &Cluster) -> Result<Value> {
     let history = cluster.get("/v1/health/history?service=camera")?;
     let oldest = list(&history["Entries"]).iter().rfind(|entry| entry["Kind"] == "check");
     Ok(oldest.ok_or_else(|| format!("no outage in {history}"))?["Start"].clone())

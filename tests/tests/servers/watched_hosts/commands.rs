@@ -12,7 +12,7 @@ use super::*;
 
 #[test]
 fn a_registration_shows_its_result_and_what_it_replaces() -> Result<()> {
-    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
     let printed = run(&cluster, &register("nas", &page))?;
     has(&printed, &format!("The servers check {}: passing", page.url("/")));
     has(&printed, "Earlier backups lack nas");
@@ -46,7 +46,7 @@ fn a_registration_shows_its_result_and_what_it_replaces() -> Result<()> {
 fn a_follower_that_does_not_reach_the_host_is_named() -> Result<()> {
     static REQUESTS: AtomicUsize = AtomicUsize::new(0);
     static FORCED: AtomicUsize = AtomicUsize::new(0);
-    let (cluster, page) = (SecureCluster::start(3)?, Receiver::start()?);
+    let (cluster, page) = (Cluster::secure().servers(3).start()?, Receiver::start()?);
     // The first request is the leader's, and the second a follower's.
     page.refuse(|_| (REQUESTS.fetch_add(1, Ordering::Relaxed) == 1).then_some("503 X"));
     let printed = run(&cluster, &register("nas", &page))?;
@@ -63,7 +63,7 @@ fn a_follower_that_does_not_reach_the_host_is_named() -> Result<()> {
 fn an_untrusted_certificate_can_be_accepted() -> Result<()> {
     let port = agent_tests::ports::spare()?;
     let settings = json!({"ports": {"https": port}, "verify_incoming": false, "verify_incoming_rpc": true});
-    let mut cluster = SecureCluster::start(1)?;
+    let mut cluster = Cluster::secure().start()?;
     fs::write(cluster.servers[0].path("zz.json"), settings.to_string())?;
     cluster.restart()?;
     let address = cluster.network.address(1);
@@ -76,8 +76,10 @@ fn an_untrusted_certificate_can_be_accepted() -> Result<()> {
 
 #[test]
 fn what_needs_an_agent_stays_there() -> Result<()> {
-    let (mut cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
-    cluster.add_clients(2, &[], &json!({}))?;
+    let (mut cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
+    for _ in 0..2 {
+        cluster.add_client(agent_tests::subject::Program::Lictor, &json!({}))?;
+    }
     let at_client = |at: usize, line: &str| run_as(&cluster, &cluster.clients[at], &cluster.token, line);
 
     has(&run(&cluster, &register("web", &page).replace("127.0.0.1", "localhost"))?, "another host on each server");
@@ -107,7 +109,7 @@ fn what_needs_an_agent_stays_there() -> Result<()> {
 
 #[test]
 fn a_service_moves_both_ways_with_its_maintenance() -> Result<()> {
-    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
     let at_agent = register("nas", &page) + " -checked-by=agent";
     run(&cluster, &at_agent)?;
     run(&cluster, "maint -enable -service=nas -reason=disks")?;
@@ -141,7 +143,7 @@ fn a_service_moves_both_ways_with_its_maintenance() -> Result<()> {
 
 #[test]
 fn a_restore_names_the_hosts_that_it_drops() -> Result<()> {
-    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
     run(&cluster, &register("NAS", &page))?;
     run(&cluster, "snapshot save backup")?;
     run(&cluster, &register("camera", &page))?;

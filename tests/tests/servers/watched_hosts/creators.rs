@@ -6,13 +6,11 @@ use serde_json::json;
 
 use super::*;
 
-fn with_clients(count: u8) -> Result<SecureCluster> {
-    let mut cluster = SecureCluster::start(1)?;
-    cluster.add_clients(count, &[], &json!({}))?;
-    Ok(cluster)
+fn with_clients(count: u8) -> Result<Cluster> {
+    Cluster::secure().clients(count).start()
 }
 
-fn at_client(cluster: &SecureCluster, at: usize, line: &str) -> Result<String> {
+fn at_client(cluster: &Cluster, at: usize, line: &str) -> Result<String> {
     run_as(cluster, &cluster.clients[at], &cluster.token, line)
 }
 
@@ -22,8 +20,12 @@ fn register_elsewhere(name: &str, page: &Receiver) -> String {
 }
 
 /// Registers a service by Consul's route.
-fn register_plainly(cluster: &SecureCluster, agent: &Server, name: &str) -> Result<()> {
-    agent.request("PUT", "/v1/agent/service/register", &cluster.token, &json!({"Name": name}).to_string()).map(drop)
+fn register_plainly(cluster: &Cluster, agent: &Agent, name: &str) -> Result<()> {
+    agent
+        .http
+        .with_token(&cluster.token)
+        .request("PUT", "/v1/agent/service/register", &json!({"Name": name}).to_string())
+        .map(drop)
 }
 
 #[test]
@@ -82,10 +84,11 @@ fn without_a_leader_only_the_removal_of_a_host_fails() -> Result<()> {
     for name in ["nas", "web"] {
         at_client(&cluster, 0, &register(name, &page))?;
     }
-    cluster.servers[0].stop()?;
+    cluster.servers[0].terminate()?;
     let client = &cluster.clients[0];
-    let deregister =
-        |id: &str| client.request("PUT", &format!("/v1/agent/service/deregister/{id}"), &cluster.token, "");
+    let deregister = |id: &str| {
+        client.http.with_token(&cluster.token).request("PUT", &format!("/v1/agent/service/deregister/{id}"), "")
+    };
     let refusal = deregister("nas").unwrap_err().to_string();
     assert!(!refusal.contains("Unknown service"), "{refusal}");
     has(&at_client(&cluster, 0, &(register("nas", &page) + " -checked-by=agent"))?, "nas may remain");
@@ -95,7 +98,7 @@ fn without_a_leader_only_the_removal_of_a_host_fails() -> Result<()> {
 
 #[test]
 fn a_snapshot_has_the_creator() -> Result<()> {
-    let (mut cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (mut cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
     run(&cluster, &register("nas", &page))?;
     run(&cluster, "snapshot save backup")?;
     run(&cluster, "services deregister -id=nas")?;

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::*;
 
-fn lists(cluster: &SecureCluster, server: &Server, words: &str) -> Result<()> {
+fn lists(cluster: &Cluster, server: &Agent, words: &str) -> Result<()> {
     wait::until(words, SETTLE_TIMEOUT, || {
         let listed = run_as(cluster, server, &cluster.token, "services list")?;
         wait::check(listed.lines().any(|line| line.starts_with("nas ") && line.contains(words)), || listed)
@@ -26,14 +26,14 @@ fn lists(cluster: &SecureCluster, server: &Server, words: &str) -> Result<()> {
 
 #[test]
 fn another_server_takes_over_and_without_a_leader_the_host_is_unknown() -> Result<()> {
-    let (mut cluster, page) = (SecureCluster::start(3)?, Receiver::start()?);
+    let (mut cluster, page) = (Cluster::secure().servers(3).start()?, Receiver::start()?);
     let leader = cluster.get("/v1/status/leader")?;
-    let leads = |server: &Server| leader.as_str().unwrap().starts_with(&format!("{}:", server.dns.ip()));
+    let leads = |server: &Agent| leader.as_str().unwrap().starts_with(&format!("{}:", server.dns().ip()));
     cluster.servers.sort_by_key(leads);
     run_as(&cluster, &cluster.servers[2], &cluster.token, &register("nas", &page))?;
     wait::until("the name", SETTLE_TIMEOUT, || resolves(&cluster.servers[0], "nas.service.consul"))?;
 
-    cluster.servers[2].process.kill()?;
+    cluster.servers[2].kill()?;
     let before = page.requests().len();
     wait::until("the next leader's checks", SETTLE_TIMEOUT, || {
         resolves(&cluster.servers[0], "nas.service.consul").unwrap();
@@ -46,16 +46,16 @@ fn another_server_takes_over_and_without_a_leader_the_host_is_unknown() -> Resul
         becomes(&cluster, "nas", status)?;
     }
 
-    cluster.servers[1].process.kill()?;
+    cluster.servers[1].kill()?;
     lists(&cluster, &cluster.servers[0], "1 unknown")?;
     resolves(&cluster.servers[0], "nas.service.consul")?;
-    cluster.servers[1].start()?;
+    cluster.servers[1].restart()?;
     lists(&cluster, &cluster.servers[0], "1 of 1 healthy")
 }
 
 #[test]
 fn a_restored_host_is_unknown_until_its_first_result() -> Result<()> {
-    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
     run(&cluster, &(register("nas", &page) + " -timeout=1m"))?;
     run(&cluster, "snapshot save backup")?;
     run(&cluster, "services deregister -id=nas")?;
@@ -83,7 +83,7 @@ fn answer(mut stream: TcpStream, status: u16) -> Result<()> {
 
 #[test]
 fn a_slow_trial_does_not_replace_a_newer_result() -> Result<()> {
-    let (cluster, page) = (SecureCluster::start(1)?, TcpListener::bind("127.0.0.1:0")?);
+    let (cluster, page) = (Cluster::secure().start()?, TcpListener::bind("127.0.0.1:0")?);
     page.set_nonblocking(true)?;
     let next_request = || wait::until("a request", SETTLE_TIMEOUT, || Ok(page.accept()?.0));
     let port = page.local_addr()?.port();
@@ -116,7 +116,7 @@ fn a_slow_trial_does_not_replace_a_newer_result() -> Result<()> {
     cluster.shows_check("nas", CHECK, "passing")
 }
 
-fn send_alerts(cluster: &SecureCluster, receiver: &Receiver, after: &str) -> Result<()> {
+fn send_alerts(cluster: &Cluster, receiver: &Receiver, after: &str) -> Result<()> {
     let notify = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": after}}});
     fs::write(cluster.servers[0].path("notify.json"), notify.to_string())?;
     run(cluster, "reload").map(drop)
@@ -149,8 +149,8 @@ fn a_leader_that_takes_over_after_a_restore_counts_from_that_restore() -> Result
 }
 
 /// Saves the snapshot `backup` with the alerts of two hosts. Only one of them still fails when `restore` is called.
-fn restore_two_failures(restore: impl FnOnce(&SecureCluster, &Receiver) -> Result<()>) -> Result<()> {
-    let (cluster, receiver) = (SecureCluster::start(1)?, Receiver::start()?);
+fn restore_two_failures(restore: impl FnOnce(&Cluster, &Receiver) -> Result<()>) -> Result<()> {
+    let (cluster, receiver) = (Cluster::secure().start()?, Receiver::start()?);
     let (nas, printer) = (Receiver::start()?, Receiver::start()?);
     send_alerts(&cluster, &receiver, "6s")?;
     for (host, page) in [("nas", &nas), ("printer", &printer)] {
@@ -182,7 +182,7 @@ fn restore_two_failures(restore: impl FnOnce(&SecureCluster, &Receiver) -> Resul
 
 #[test]
 fn a_restored_failure_has_no_alert_before_its_first_result() -> Result<()> {
-    let (cluster, receiver) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (cluster, receiver) = (Cluster::secure().start()?, Receiver::start()?);
     let (nas, printer) = (Receiver::start()?, Receiver::start()?);
     for (host, page) in [("nas", &nas), ("printer", &printer)] {
         page.set_down(true);
@@ -215,7 +215,7 @@ fn a_restored_failure_has_no_alert_before_its_first_result() -> Result<()> {
 
 #[test]
 fn an_outage_is_that_of_the_host_and_its_removal_ends_the_alert() -> Result<()> {
-    let (cluster, page, receiver) = (SecureCluster::start(1)?, Receiver::start()?, Receiver::start()?);
+    let (cluster, page, receiver) = (Cluster::secure().start()?, Receiver::start()?, Receiver::start()?);
     send_alerts(&cluster, &receiver, "1s")?;
     run(&cluster, &register("nas", &page))?;
     let index = || cluster.get("/v1/health/checks/nas").map(|checks| checks[0]["ModifyIndex"].clone());
@@ -234,14 +234,14 @@ fn an_outage_is_that_of_the_host_and_its_removal_ends_the_alert() -> Result<()> 
 
 #[test]
 fn an_agent_with_its_name_does_not_end_the_watch() -> Result<()> {
-    let (network, page) = (Network::free(2)?, Receiver::start()?);
+    let (network, page) = (Network::free()?, Receiver::start()?);
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({}))?;
     server.ready()?;
     let nas = json!({"Name": "nas", "Address": "127.0.0.1", "Check": {"HTTP": page.url("/"), "Interval": "1s"}});
     server.http.put("/v1/agent/service/register?checked-by=servers", &nas.to_string())?;
     let client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({"node_name": "nas"}))?;
     wait::until("the conflict", SETTLE_TIMEOUT, || {
-        let status = server.command("status", &[])?;
+        let status = server.cli().run("status")?;
         wait::check(status.contains("name of a watched host") && client.log().contains("reserved"), || status)
     })?;
     page.set_down(true);

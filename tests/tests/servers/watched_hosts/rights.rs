@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn token(cluster: &SecureCluster, policy: &str, rules: &str) -> Result<String> {
+fn token(cluster: &Cluster, policy: &str, rules: &str) -> Result<String> {
     cluster.request("PUT", "/v1/acl/policy", &json!({"Name": policy, "Rules": rules}).to_string())?;
     let token = cluster.request("PUT", "/v1/acl/token", &json!({"Policies": [{"Name": policy}]}).to_string())?;
     Ok(text(&token, "SecretID").to_owned())
@@ -23,7 +23,7 @@ fn external(name: &str, page: &Receiver) -> Value {
 
 #[test]
 fn servers_only_check_what_has_the_mark_and_never_a_script() -> Result<()> {
-    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
     let write = |node: &Value| cluster.request("PUT", "/v1/catalog/register", &node.to_string());
     let mut foreign = external("foreign", &page);
     foreign["NodeMeta"] = json!({"external-node": "true", "external-probe": "true"});
@@ -54,7 +54,7 @@ fn servers_only_check_what_has_the_mark_and_never_a_script() -> Result<()> {
 
 #[test]
 fn it_takes_the_right_to_the_service_and_no_board_has_it() -> Result<()> {
-    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
     let server = &cluster.servers[0];
     let on_servers = |token: &str, line: String| run_as(&cluster, server, token, &(line + " -checked-by=servers"));
     let owner = token(&cluster, "nas", r#"service "nas" { policy = "write" }"#)?;
@@ -65,7 +65,10 @@ fn it_takes_the_right_to_the_service_and_no_board_has_it() -> Result<()> {
     let board = text(&board, "SecretID");
 
     is_refused(on_servers(&other, register("nas", &page)), "service:write");
-    is_refused(server.request("PUT", "/v1/catalog/register", &other, &external("nas", &page).to_string()), "denied");
+    is_refused(
+        server.http.with_token(&other).request("PUT", "/v1/catalog/register", &external("nas", &page).to_string()),
+        "denied",
+    );
     is_refused(on_servers(&owner, register("nas", &page) + " -id=db"), "node:write on db");
     is_refused(on_servers(board, register("thermo", &page)), "token of a board");
     let at_site = json!({"Policies": [{"Name": "nas"}], "Roles": [{"Name": "lictor-site-north"}]});
@@ -74,9 +77,12 @@ fn it_takes_the_right_to_the_service_and_no_board_has_it() -> Result<()> {
     is_refused(on_servers(text(&at_site, "SecretID"), register("nas", &page)), "token of a board or site");
     let mut own_node = external("thermo", &page);
     own_node["Node"] = "oven".into();
-    is_refused(server.request("PUT", "/v1/catalog/register", board, &own_node.to_string()), "token of a board");
+    is_refused(
+        server.http.with_token(board).request("PUT", "/v1/catalog/register", &own_node.to_string()),
+        "token of a board",
+    );
     let marking = json!([{"Node": {"Verb": "set", "Node": {"Node": "oven", "Meta": own_node["NodeMeta"]}}}]);
-    is_refused(server.request("PUT", "/v1/txn", board, &marking.to_string()), "token of a board");
+    is_refused(server.http.with_token(board).request("PUT", "/v1/txn", &marking.to_string()), "token of a board");
     assert!(page.requests().is_empty());
 
     on_servers(&owner, register("nas", &page))?;
@@ -96,10 +102,11 @@ fn it_takes_the_right_to_the_service_and_no_board_has_it() -> Result<()> {
 #[test]
 fn a_board_cannot_give_a_check_to_the_agent_of_a_server() -> Result<()> {
     const SERVICE_ROUTE: &str = "/v1/agent/service/register";
-    let (mut cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
-    cluster.add_clients(1, &[], &json!({}))?;
+    let (mut cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
+    cluster.add_client(agent_tests::subject::Program::Lictor, &json!({}))?;
     let server = &cluster.servers[0];
-    let put = |path: &str, token: &str, body: &Value| server.request("PUT", path, token, &body.to_string());
+    let put =
+        |path: &str, token: &str, body: &Value| server.http.with_token(token).request("PUT", path, &body.to_string());
     let new_token = |policy: &str, roles: &[&str]| -> Result<String> {
         let roles = Vec::from_iter(roles.iter().map(|name| json!({"Name": name})));
         let token = put("/v1/acl/token", &cluster.token, &json!({"Policies": [{"Name": policy}], "Roles": roles}))?;
@@ -129,14 +136,14 @@ fn a_board_cannot_give_a_check_to_the_agent_of_a_server() -> Result<()> {
     }
     wait::until("a request", SETTLE_TIMEOUT, || wait::check(!page.requests().is_empty(), String::new))?;
     // A client may have the token of a board for its own checks.
-    cluster.clients[0].request("PUT", SERVICE_ROUTE, &by_role, &with_request.to_string()).map(drop)
+    cluster.clients[0].http.with_token(&by_role).request("PUT", SERVICE_ROUTE, &with_request.to_string()).map(drop)
 }
 
 #[test]
 fn only_the_host_and_a_snapshot_get_the_secrets() -> Result<()> {
     const PATH: &str = "/api/s3cret/state?pin=s3cret";
     const PASSWORD: &str = "bWU6czNjcmV0";
-    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let (cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
     // Its error page repeats the request.
     page.set_down(true);
     let url = page.url(PATH).replace("://", "://me:s3cret@");
@@ -156,7 +163,7 @@ fn only_the_host_and_a_snapshot_get_the_secrets() -> Result<()> {
     }
     let get = json!([{"Check": {"Verb": "get", "Check": {"Node": "nas", "CheckID": CHECK}}}]);
     seen += &cluster.request("PUT", "/v1/txn", &get.to_string())?.to_string();
-    seen += &cluster.servers[0].process.log();
+    seen += &cluster.servers[0].log();
     has(&seen, "/api/xxxxx/state?pin=xxxxx");
     assert!(!seen.contains("s3cret") && !seen.contains(PASSWORD), "{seen}");
 

@@ -1,14 +1,12 @@
 //! `cargo xtask demo --ota`: an emulated Pico keeps a good release, and rolls back a bad one.
 
-use std::{fs, process::Command, time::Duration};
+use std::fs;
 
 use agent_testbed::{
     Result,
-    ether::Switch,
-    gateway::Gateway,
+    cluster::Cluster,
     pico::{self, Pico},
     releases::{Fault, faulty_firmware, write_firmware},
-    secure_cluster::SecureCluster,
     wait,
 };
 
@@ -19,33 +17,22 @@ const BOARD: &str = "pico-1";
 pub fn run(once: bool) -> Result<()> {
     agent_testbed::npm::package("rp2040js")?.ok_or("the emulator of the Pico needs Node.js and npm: install them")?;
     say("a secure cluster of one server runs");
-    // An emulated board may answer late if the machine is busy.
-    let gossip = serde_json::json!({"gossip_lan": {"probe_interval": "5s", "probe_timeout": "4s"}});
-    let mut cluster = SecureCluster::create(1, &[], &gossip)?;
-    cluster.enable_acls()?;
-    let lictor = |line: &str| -> Result<Command> {
-        let mut command = cluster.command(&line.split(' ').collect::<Vec<_>>())?;
-        command.env("CONSUL_HTTP_TOKEN", &cluster.token);
-        Ok(command)
-    };
+    let cluster = Cluster::secure().slow_boards().router().start()?;
+    let lictor = |line: &str| cluster.manager().command(line);
 
     say("make a key that signs releases, and give the board its public half");
-    show(&mut lictor("device key -out=release.key")?)?;
+    show(&mut lictor("device key -out=release.key"))?;
     let public = cluster.run(&["device", "key", "-out=release.key"])?;
     show(&mut lictor(&format!(
         "device provision -cluster=cluster -update-key={} -out={BOARD}.img {BOARD}",
         public.trim()
-    ))?)?;
+    )))?;
 
     say("an emulated W5500-EVB-Pico starts with these settings");
-    let switch = Switch::new(1);
-    let _gateway = Gateway::new(&switch, &cluster.network)?;
-    let _board =
-        Pico::start_with_image(faulty_firmware(), 5, switch.plug()?.1, &fs::read(cluster.path("pico-1.img"))?)?;
-    wait::until("the board's check", Duration::from_secs(180), || {
-        cluster.shows_check(BOARD, "temperature", "passing")
-    })?;
-    show(&mut lictor("device list")?)?;
+    let image = fs::read(cluster.path("pico-1.img"))?;
+    let _board = Pico::start_with_image(faulty_firmware(), 5, cluster.router().plug(5)?, &image)?;
+    cluster.node(BOARD).wait_for_check("temperature", "passing")?;
+    show(&mut lictor("device list"))?;
 
     for (number, folder, fault, story) in [
         (1, "good", Fault::None, "a good release stays"),
@@ -56,12 +43,12 @@ pub fn run(once: bool) -> Result<()> {
         let board = pico::NAME;
         show(&mut lictor(&format!(
             "device sign -board={board} -release={number} -key=release.key -out={number}.update {folder}"
-        ))?)?;
-        let mut update = lictor(&format!("device update -watch=10s {number}.update"))?;
+        )))?;
+        let mut update = lictor(&format!("device update -watch=10s {number}.update"));
         announce(&update);
         let status = update.status()?;
         wait::check(status.success() == (fault == Fault::None), || format!("the command has ended with {status}"))?;
-        show(&mut lictor("device list")?)?;
+        show(&mut lictor("device list"))?;
     }
 
     if !once {
@@ -70,10 +57,7 @@ pub fn run(once: bool) -> Result<()> {
             "\nAll stays up until Ctrl-C. The firmware in `crashing` only panics after its trial. In another terminal, try:"
         );
         println!("  cd {}", cluster.path("").display());
-        println!(
-            "  export PATH={}:$PATH",
-            std::path::Path::new(lictor("")?.get_program()).with_file_name("").display()
-        );
+        println!("  export PATH={}:$PATH", cluster.program.with_file_name("").display());
         println!(
             "  export CONSUL_HTTP_ADDR={} CONSUL_HTTP_TOKEN_FILE=cluster/management-token",
             cluster.servers[0].http.address()

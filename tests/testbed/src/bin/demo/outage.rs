@@ -12,8 +12,8 @@ use std::{
 
 use agent_testbed::{
     Result,
-    qemu::{Board, Forward, LM3S6965EVB, Network},
-    secure_cluster::SecureCluster,
+    cluster::Cluster,
+    qemu::{Board, LM3S6965EVB},
     wait,
 };
 use serde_json::json;
@@ -24,8 +24,6 @@ use crate::{say, show, stay};
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause before each step, if somebody is watching.
 const READING_TIME: Duration = Duration::from_secs(3);
-/// The servers are the first hosts of the network, and the boards follow.
-const SERVERS: u8 = 3;
 /// The file that receives the alerts, beside the directory `cluster`.
 const ALERTS: &str = "alerts";
 /// A temperature at which the firmware's check warns, in tenths of a degree.
@@ -41,9 +39,9 @@ pub fn run(once: bool) -> Result<()> {
 
     say("Three servers start with TLS and ACLs. Three emulated boards with 64 KB of RAM join them.");
     let cluster = start_servers()?;
-    let mut oven = start_board(&cluster, "oven", "kitchen", SERVERS + 1)?;
-    let _pump = start_board(&cluster, "pump", "cellar", SERVERS + 2)?;
-    let mut greenhouse = start_board(&cluster, "greenhouse", "garden", SERVERS + 3)?;
+    let mut oven = start_board(&cluster, "oven", "kitchen")?;
+    let _pump = start_board(&cluster, "pump", "cellar")?;
+    let mut greenhouse = start_board(&cluster, "greenhouse", "garden")?;
     show_thermometers(&cluster, 3)?;
     wait::until("a healthy cluster", STEP_TIMEOUT, || cluster.manage(&["status", "-check"]))?;
 
@@ -80,30 +78,25 @@ pub fn run(once: bool) -> Result<()> {
     Ok(())
 }
 
-fn start_servers() -> Result<SecureCluster> {
+fn start_servers() -> Result<Cluster> {
     // Each server runs in its directory below `cluster`. The default of `after` would make the reader wait for 30 s.
     let notify = json!({"args": ["tee", "-a", format!("../../{ALERTS}")], "format": "text", "after": "2s"});
     let settings = json!({"ui": true, "node_meta": {"room": "office"}, "lictor": {"notify": notify}});
-    let mut cluster = SecureCluster::create(SERVERS, &[], &settings)?;
-    cluster.enable_acls()?;
-    Ok(cluster)
+    Cluster::secure().servers(3).settings(settings).start()
 }
 
-fn start_board(cluster: &SecureCluster, name: &str, room: &str, host: u8) -> Result<Board> {
-    let forward = Forward::new(&cluster.network, host);
-    let advertise = format!("-advertise={}:{}", forward.address, forward.gossip);
-    let image = cluster.provision(name, &[&advertise, &format!("-node-meta=room:{room}")])?;
-    Ok(Board::start_with_page(&LM3S6965EVB, host, Network::Forward(forward), &image))
+fn start_board(cluster: &Cluster, name: &str, room: &str) -> Result<Board> {
+    cluster.add_board_with_flags(&LM3S6965EVB, name, &[&format!("-node-meta=room:{room}")])
 }
 
 /// Shows a command of `lictor`, which has the management token.
-fn lictor(cluster: &SecureCluster, args: &[&str]) -> Result<()> {
-    show(cluster.command(args)?.env("CONSUL_HTTP_TOKEN", &cluster.token))
+fn lictor(cluster: &Cluster, args: &[&str]) -> Result<()> {
+    show(&mut cluster.manager().command(args))
 }
 
 /// Shows a DNS query for the boards' service, as soon as it finds `count` instances.
-fn show_thermometers(cluster: &SecureCluster, count: usize) -> Result<()> {
-    let server = cluster.servers[0].dns;
+fn show_thermometers(cluster: &Cluster, count: usize) -> Result<()> {
+    let server = cluster.servers[0].dns();
     let mut dig = Command::new("dig");
     dig.args(["+short", &format!("@{}", server.ip()), "-p", &server.port().to_string()]);
     dig.args(["thermo.service.consul", "SRV"]);
@@ -115,7 +108,7 @@ fn show_thermometers(cluster: &SecureCluster, count: usize) -> Result<()> {
 }
 
 /// Waits until the oven's history contains `text`.
-fn wait_for_history(cluster: &SecureCluster, text: &str) -> Result<()> {
+fn wait_for_history(cluster: &Cluster, text: &str) -> Result<()> {
     wait::until(&format!("{text:?} in the history"), STEP_TIMEOUT, || {
         let history = cluster.manage(&["history", "oven"])?;
         wait::check(history.contains(text), || history.clone())
@@ -123,7 +116,7 @@ fn wait_for_history(cluster: &SecureCluster, text: &str) -> Result<()> {
 }
 
 /// Waits for the message that contains `text`, and returns it.
-fn alert(cluster: &SecureCluster, text: &str) -> Result<String> {
+fn alert(cluster: &Cluster, text: &str) -> Result<String> {
     wait::until(&format!("the alert {text:?}"), STEP_TIMEOUT, || {
         let messages = fs::read_to_string(cluster.path(ALERTS))?;
         let lines: Vec<&str> = messages.lines().collect();
@@ -134,7 +127,7 @@ fn alert(cluster: &SecureCluster, text: &str) -> Result<String> {
 }
 
 /// Writes a script that runs `lictor` with this cluster's address and management token, and returns its path.
-fn write_script(cluster: &SecureCluster) -> Result<PathBuf> {
+fn write_script(cluster: &Cluster) -> Result<PathBuf> {
     let quoted = |path: PathBuf| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
     let text = format!(
         "#!/bin/sh\nexport CONSUL_HTTP_ADDR={} CONSUL_HTTP_TOKEN_FILE={}\nexec {} \"$@\"\n",

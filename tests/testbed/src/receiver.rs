@@ -11,7 +11,12 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{Result, http::text};
+use crate::{
+    Result,
+    cluster::SETTLE_TIMEOUT,
+    http::{list, text},
+    wait,
+};
 
 /// A receiver on loopback. It listens until it is dropped.
 #[derive(Debug)]
@@ -86,6 +91,16 @@ impl Receiver {
         let mut ids = BTreeSet::new();
         let accepted = self.requests().into_iter().filter(|request| request.is_accepted && request.body.is_object());
         accepted.map(|request| request.body).filter(|body| ids.insert(text(body, "id").to_owned())).collect()
+    }
+
+    /// Waits until the messages about `node` have had exactly these statuses, such as `firing`. Returns the last one.
+    pub fn wait_for_alerts(&self, node: &str, statuses: &[&str]) -> Result<Value> {
+        wait::until(&format!("the alerts of {node}"), SETTLE_TIMEOUT, || {
+            let mut own = self.messages();
+            own.retain(|message| list(&message["alerts"]).iter().any(|alert| alert["node"] == node));
+            wait::check(own.iter().map(|it| text(it, "status")).eq(statuses.iter().copied()), || format!("{own:?}"))?;
+            Ok(own.pop().unwrap_or_default())
+        })
     }
 }
 

@@ -4,11 +4,17 @@
 
 use std::time::Duration;
 
-use agent_tests::{Result, cluster::SETTLE_TIMEOUT, http::Client, receiver::Receiver, wait};
+use agent_tests::{
+    Result,
+    cluster::{Cluster, SETTLE_TIMEOUT},
+    http::Client,
+    receiver::Receiver,
+    wait,
+};
 use serde_json::json;
 
 use super::{
-    cluster::{APP, Cluster},
+    cluster::APP,
     inbox::Inbox,
     margins,
     schedule::Schedule,
@@ -54,7 +60,7 @@ pub struct Plan {
     pub ending: Ending,
 }
 
-pub struct Workload {
+pub struct Outages {
     items: Vec<Item>,
 }
 
@@ -75,25 +81,25 @@ enum Phase {
     Done,
 }
 
-impl Workload {
+impl Outages {
     /// Registers all subjects as passing, so that every snapshot has them.
     pub fn register(schedule: &Schedule, cluster: &Cluster) -> Result<Self> {
         let mut items = Vec::new();
-        for (number, step) in schedule.steps.iter().enumerate() {
-            for plan in &step.outages {
+        for (number, work) in schedule.work.iter().enumerate() {
+            for plan in &work.outages {
                 items.push(Item::new(items.len(), number, *plan)?);
             }
         }
-        cluster.app.http.put("/v1/agent/service/register", &json!({"Name": JOBS}).to_string())?;
-        let server = &cluster.servers[0];
+        let (server, app) = (cluster.server(), &cluster.clients[0]);
+        app.http.put("/v1/agent/service/register", &json!({"Name": JOBS}).to_string())?;
         for item in &items {
-            let api = if item.subject.source == Source::CatalogApi { &server.http } else { &cluster.app.http };
+            let api = if item.subject.source == Source::CatalogApi { &server.http } else { &app.http };
             wait::until("a registration", SETTLE_TIMEOUT, || item.register(api))?;
         }
         for Item { subject, .. } in &items {
-            wait::until("a sync", SETTLE_TIMEOUT, || server.shows_check(&subject.node, &subject.check, "passing"))?;
+            cluster.node(&subject.node).wait_for_check(&subject.check, "passing")?;
         }
-        Ok(Workload { items })
+        Ok(Outages { items })
     }
 
     pub fn begin_step(&mut self, now: Time, step: usize) {

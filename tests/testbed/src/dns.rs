@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::Result;
+use crate::{Result, wait};
 
 /// Types of records the tests ask for (RFC 1035 §3.2.2, RFC 2782).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +54,15 @@ pub fn ask(server: SocketAddr, name: &str, kind: RecordType) -> Result<Answer> {
 pub fn ask_within(server: SocketAddr, name: &str, kind: RecordType, limit: Duration) -> Result<Answer> {
     let message = exchange(server, name, kind, limit, false)?;
     parse(&message).ok_or_else(|| format!("DNS {name} at {server}: cannot read {message:02x?}").into())
+}
+
+/// Checks that `server` answers `name` with exactly these addresses, in any order.
+pub fn resolves(server: SocketAddr, name: &str, addresses: &[Ipv4Addr]) -> Result<()> {
+    let mut found = ask(server, name, RecordType::A)?.records;
+    let mut wanted = Vec::from_iter(addresses.iter().copied().map(Record::A));
+    found.sort();
+    wanted.sort();
+    wait::check(found == wanted, || format!("{server} answers {name} with {found:?}"))
 }
 
 /// Asks for addresses with EDNS. Also returns whether the answer is marked stale (RFC 8914, code 3).

@@ -1,4 +1,4 @@
-//! A network between servers that tests can cut, without privileges.
+//! A network between agents that tests can cut, without privileges.
 //!
 //! Every server has a second address, on which only this proxy listens, and advertises that one. What server A sends
 //! to server B's second address is passed on to B *from A's second address*, because this is the address that B knows.
@@ -7,11 +7,11 @@
 //! with a cable that is unplugged.
 
 use std::{
-    collections::HashSet,
+    collections::BTreeMap,
     io::{Read, Write},
     net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
     sync::{
-        Arc, Condvar, Mutex, PoisonError,
+        Arc, Condvar, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     thread,
@@ -29,43 +29,62 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Size of a buffer that holds any datagram of gossip.
 const DATAGRAM: usize = 65_536;
 
-/// The network between hosts 1 to `hosts`. Dropping it ends the network.
+/// The network between some hosts. Dropping it ends the network.
 #[derive(Debug)]
 pub struct Proxy {
     network: Network,
-    hosts: u8,
     shared: Arc<Shared>,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// Pairs (from, to) that are cut.
-    cut: Mutex<HashSet<(u8, u8)>>,
+    cut: Mutex<Cut>,
     changed: Condvar,
     ended: AtomicBool,
+    /// The gossip port on the second address of each host.
+    gossip: Mutex<BTreeMap<u8, Arc<UdpSocket>>>,
     /// All data that was passed on since [`Proxy::record`] was called.
     record: Mutex<Option<Vec<u8>>>,
 }
 
-impl Shared {
-    fn is_cut(&self, from: u8, to: u8) -> bool {
-        self.cut.lock().unwrap_or_else(PoisonError::into_inner).contains(&(from, to))
-    }
+#[derive(Debug, Default)]
+enum Cut {
+    #[default]
+    Nothing,
+    Part(Vec<u8>),
+    PartAndGossip(Vec<u8>),
+    Mute(Vec<u8>),
+}
 
+impl Cut {
+    fn stops(&self, from: u8, to: u8) -> bool {
+        let separates = |side: &[u8]| side.contains(&from) != side.contains(&to);
+        match self {
+            // The answers to a connection of an unknown host always pass.
+            _ if to == 0 => false,
+            Cut::Nothing => false,
+            Cut::Part(side) => separates(side),
+            Cut::PartAndGossip(side) => from == 0 || separates(side),
+            Cut::Mute(side) => side.contains(&from) && separates(side),
+        }
+    }
+}
+
+impl Shared {
     fn ended(&self) -> bool {
         self.ended.load(Ordering::Relaxed)
     }
 
     fn note(&self, bytes: &[u8]) {
-        if let Some(record) = &mut *self.record.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(record) = &mut *lock(&self.record) {
             record.extend_from_slice(bytes);
         }
     }
 
     /// Waits until `from` reaches `to`. Returns false if the proxy has ended.
     fn wait(&self, from: u8, to: u8) -> bool {
-        let cut = self.cut.lock().unwrap_or_else(PoisonError::into_inner);
-        let waiting = |cut: &mut HashSet<(u8, u8)>| cut.contains(&(from, to)) && !self.ended();
+        let cut = lock(&self.cut);
+        let waiting = |cut: &mut Cut| cut.stops(from, to) && !self.ended();
         drop(self.changed.wait_while(cut, waiting).unwrap_or_else(PoisonError::into_inner));
         !self.ended()
     }
@@ -79,31 +98,29 @@ impl Drop for Proxy {
 }
 
 impl Proxy {
-    /// Starts the proxy for hosts 1 to `hosts` of a network.
+    /// A proxy for a network, without any host.
+    pub fn new(network: Network) -> Self {
+        Proxy { network, shared: Arc::default() }
+    }
+
+    /// Listens on the second address of a host.
     ///
     /// # Errors
     ///
-    /// When an address is not free.
-    pub fn start(network: Network, hosts: u8) -> Result<Self> {
-        let proxy = Proxy { network, hosts, shared: Arc::default() };
-        let mut gossip = Vec::new();
-        for host in 1..=hosts {
-            let socket = UdpSocket::bind((proxy.address(host), network.ports.serf_lan))?;
-            socket.set_read_timeout(Some(POLL_INTERVAL))?;
-            gossip.push(socket);
+    /// When that address is not free.
+    pub fn add(&self, host: u8) -> Result<()> {
+        let network = self.network;
+        let socket = Arc::new(UdpSocket::bind((self.address(host), network.ports.serf_lan))?);
+        socket.set_read_timeout(Some(POLL_INTERVAL))?;
+        lock(&self.shared.gossip).insert(host, socket.clone());
+        let shared = Arc::clone(&self.shared);
+        thread::spawn(move || datagrams(network, host, &socket, &shared));
+        for port in [network.ports.serf_lan, network.ports.server] {
+            let listener = TcpListener::bind((self.address(host), port))?;
+            let shared = Arc::clone(&self.shared);
+            thread::spawn(move || connections(network, host, &listener, &shared));
         }
-        let gossip = Arc::new(gossip);
-        for host in 1..=hosts {
-            let (shared, gossip) = (Arc::clone(&proxy.shared), Arc::clone(&gossip));
-            thread::spawn(move || datagrams(network, host, &gossip, &shared));
-            for port in [network.ports.serf_lan, network.ports.server] {
-                let listener = TcpListener::bind((proxy.address(host), port))?;
-                listener.set_nonblocking(false)?;
-                let shared = Arc::clone(&proxy.shared);
-                thread::spawn(move || connections(network, host, &listener, &shared));
-            }
-        }
-        Ok(proxy)
+        Ok(())
     }
 
     /// The address that host `host` advertises.
@@ -113,44 +130,45 @@ impl Proxy {
 
     /// Stores all data that is passed on from now on.
     pub fn record(&self) {
-        *self.shared.record.lock().unwrap_or_else(PoisonError::into_inner) = Some(Vec::new());
+        *lock(&self.shared.record) = Some(Vec::new());
     }
 
     /// Returns whether the stored data contains `text`, and its size in bytes.
     pub fn has_carried(&self, text: &str) -> (bool, usize) {
-        let record = self.shared.record.lock().unwrap_or_else(PoisonError::into_inner);
+        let record = lock(&self.shared.record);
         let kept = record.as_deref().unwrap_or_default();
         (kept.windows(text.len()).any(|part| part == text.as_bytes()), kept.len())
     }
 
     /// Cuts the network into two parts: `side`, and the other hosts.
     pub fn part(&self, side: &[u8]) {
-        let apart = |from: u8, to: u8| side.contains(&from) != side.contains(&to);
-        self.cut(apart);
+        self.cut(Cut::Part(side.to_vec()));
     }
 
     /// Like [`Proxy::part`], and cuts all gossip connections, so that members cannot probe the other part over TCP.
     pub fn part_gossip_too(&self, side: &[u8]) {
-        self.cut(|from, to| from == 0 || side.contains(&from) != side.contains(&to));
+        self.cut(Cut::PartAndGossip(side.to_vec()));
     }
 
-    /// Cuts only one direction: `host` receives everything, but nothing that it sends arrives. Gossip connections that
+    /// Cuts only one direction: `side` receives everything, but nothing that it sends arrives. Gossip connections that
     /// it opens are an exception, because the proxy cannot see who has opened them.
-    pub fn mute(&self, host: u8) {
-        self.cut(|from, _| from == host);
+    pub fn mute(&self, side: &[u8]) {
+        self.cut(Cut::Mute(side.to_vec()));
     }
 
     /// Ends all cuts.
     pub fn heal(&self) {
-        self.cut(|_, _| false);
+        self.cut(Cut::Nothing);
     }
 
-    fn cut(&self, apart: impl Fn(u8, u8) -> bool) {
-        let pairs = (0..=self.hosts).flat_map(|from| (1..=self.hosts).map(move |to| (from, to)));
-        *self.shared.cut.lock().unwrap_or_else(PoisonError::into_inner) =
-            pairs.filter(|(from, to)| from != to && apart(*from, *to)).collect();
+    fn cut(&self, cut: Cut) {
+        *lock(&self.shared.cut) = cut;
         self.shared.changed.notify_all();
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The number of the host with this address, or 0 if there is none. Agents open gossip connections without choosing a
@@ -161,16 +179,17 @@ fn host_of(network: Network, address: IpAddr) -> u8 {
 }
 
 /// Passes on the datagrams that arrive at the second address of `to`.
-fn datagrams(network: Network, to: u8, gossip: &[UdpSocket], shared: &Shared) {
+fn datagrams(network: Network, to: u8, listener: &UdpSocket, shared: &Shared) {
     let mut buffer = vec![0; DATAGRAM];
     let target = SocketAddr::from((network.address(to), network.ports.serf_lan));
     while !shared.ended() {
-        let Ok((bytes, source)) = gossip[usize::from(to) - 1].recv_from(&mut buffer) else { continue };
+        let Ok((bytes, source)) = listener.recv_from(&mut buffer) else { continue };
         let from = host_of(network, source.ip());
-        if shared.is_cut(from, to) {
+        if lock(&shared.cut).stops(from, to) {
             continue;
         }
-        if let Some(socket) = usize::from(from).checked_sub(1).and_then(|n| gossip.get(n)) {
+        let socket = lock(&shared.gossip).get(&from).cloned();
+        if let Some(socket) = socket {
             shared.note(&buffer[..bytes]);
             // While nobody listens, the datagram is lost, as in any network.
             let _ = socket.send_to(&buffer[..bytes], target);
