@@ -2,29 +2,41 @@
 
 use std::time::Duration;
 
-use agent_embedded::provision::Settings;
+use agent_embedded::provision::{MAX_IMAGE, Settings};
 use agent_tests::{
     ether::Switch,
     ports,
     qemu::{Board, Forward, LM3S6965EVB, MODELS, MPS2_AN386, Model, Network},
 };
 
-const START_TIMEOUT: Duration = Duration::from_secs(20);
+/// A board starts within 50 ms. The limit is higher, because the machine may also be compiling.
+pub const START_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns the bytes of a settings page.
+pub fn page(settings: &Settings<'_>) -> Vec<u8> {
+    let mut page = [0; MAX_IMAGE];
+    let len = settings.encode(&mut page).unwrap();
+    page[..len].to_vec()
+}
+
+/// Starts a board without seeds, and waits for its agent.
+fn boot(model: &'static Model, number: u8) -> Board {
+    let to_board = Forward::new(&ports::Network::free().expect("a free network"), 1);
+    let settings = Settings { node_name: "north", ..Settings::default() };
+    let board = Board::start_model(model, number, Network::Forward(to_board), &settings);
+    board.wait_for("agent north up", START_TIMEOUT);
+    board
+}
 
 #[test]
 fn every_board_starts_again_after_reset() {
-    MODELS.into_iter().for_each(starts_again_after_reset);
-}
-
-fn starts_again_after_reset(model: &'static Model) {
-    let to_board = Forward::new(&ports::Network::free().expect("a free network"), 1);
-    let settings = Settings { node_name: "north", ..Settings::default() };
-    let board = Board::start_model(model, 3, Network::Forward(to_board), &settings);
-    board.wait_for("agent north up", START_TIMEOUT);
-    assert!(board.stack_high_water() < board.stack_room());
-    let seen = board.lines();
-    board.reset();
-    board.wait_for_new(seen, "agent north up", START_TIMEOUT);
+    for model in MODELS {
+        let board = boot(model, 3);
+        assert!(board.stack_high_water() < board.stack_room());
+        let seen = board.lines();
+        board.reset();
+        board.wait_for_new(seen, "agent north up", START_TIMEOUT);
+    }
 }
 
 #[test]
@@ -33,10 +45,7 @@ fn a_watchdog_restarts_a_board_that_hangs() {
     std::thread::scope(|scope| {
         for model in [&LM3S6965EVB, &MPS2_AN386] {
             scope.spawn(|| {
-                let to_board = Forward::new(&ports::Network::free().expect("a free network"), 1);
-                let settings = Settings { node_name: "north", ..Settings::default() };
-                let board = Board::start_model(model, 4, Network::Forward(to_board), &settings);
-                board.wait_for("agent north up", START_TIMEOUT);
+                let board = boot(model, 4);
                 board.say("hang");
                 board.wait_for("hangs until the watchdog restarts it", START_TIMEOUT);
                 let seen = board.lines();

@@ -7,57 +7,39 @@ use std::{
     time::Duration,
 };
 
-use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
-    ports,
-    qemu::{Board, Forward, Network},
-    subject::Program,
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT, Status},
+    qemu::LM3S6965EVB,
     wait,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 
 const BOARD: &str = "board-cluster";
 
 /// The steps run one after the other in one test, so that they share the cluster: three servers with a leader, and a
 /// board that they know.
 #[test]
-fn hostile_bytes_and_a_dead_leader_leave_the_board_alone() {
-    run().unwrap();
-}
-
-fn run() -> Result<()> {
-    let network = ports::Network::free()?;
-    let mut servers = Vec::new();
-    for host in 1..=3 {
-        servers.push(Agent::start(network, host, Program::Lictor, Role::Server(3), &json!({}))?);
-    }
-    servers.iter_mut().try_for_each(Agent::ready)?;
-    let forward = Forward::new(&network, 4);
-    let seed = servers[0].gossip().to_string();
-    let mut settings = Settings { node_name: BOARD, advertise: forward.advertise(), ..Settings::default() };
-    settings.seeds.push(&seed).map_err(|_| "more than four seeds")?;
-    let board = Board::start(9, Network::Forward(forward), &settings);
-    wait::until("the board in the cluster", SETTLE_TIMEOUT, || servers[0].sees(BOARD, Status::Alive))?;
-    wait::until("its service", SETTLE_TIMEOUT, || servers[0].shows_service(BOARD, "thermo"))?;
+fn hostile_bytes_and_a_dead_leader_leave_the_board_alone() -> Result<()> {
+    let mut cluster = Cluster::plain().servers(3).start()?;
+    let board = cluster.add_board(&LM3S6965EVB, BOARD)?;
+    cluster.node(BOARD).wait_for_status(Status::Alive)?;
+    cluster.node(BOARD).wait_for_service("thermo")?;
     // The board may have registered itself before the leader did.
-    wait::until("its health", SETTLE_TIMEOUT, || servers.iter().try_for_each(healthy))?;
+    wait::until("its health", SETTLE_TIMEOUT, || cluster.servers.iter().try_for_each(healthy))?;
 
-    let board_gossip = SocketAddr::new(network.address(4), forward.gossip);
-    for target in [servers[1].gossip(), board_gossip] {
-        throw_everything(target)?;
-    }
-    well(&servers, "both after hostile bytes")?;
+    throw_everything(cluster.servers[1].gossip())?;
+    throw_everything((cluster.address_of(&board), cluster.network.ports.serf_lan).into())?;
+    well(&cluster.servers, "both after hostile bytes")?;
 
-    let leader = wait::until("a leader", SETTLE_TIMEOUT, || leader(&servers))?;
-    let mut dead = servers.remove(leader);
+    let leader = cluster.leader()?;
+    let mut dead = cluster.servers.remove(leader);
     dead.kill()?;
-    wait::until("another leader", SETTLE_TIMEOUT, || self::leader(&servers).map(drop))?;
-    wait::until("the dead leader's failure", SETTLE_TIMEOUT, || servers[0].sees(&dead.name, Status::Failed))?;
-    well(&servers, "the board without the leader")?;
+    cluster.leader()?;
+    cluster.node(&dead.name).wait_for_status(Status::Failed)?;
+    well(&cluster.servers, "the board without the leader")?;
     // Its checks still reach the catalog, through another server.
-    wait::until("the loop's reports", SETTLE_TIMEOUT, || servers[0].shows_check(BOARD, "board", "passing"))?;
+    cluster.node(BOARD).wait_for_check("board", "passing")?;
     wait::check(board.stack_high_water() < board.stack_room(), || "the stack used all of its room".into())
 }
 
@@ -69,16 +51,6 @@ fn well(servers: &[Agent], what: &str) -> Result<()> {
 fn healthy(server: &Agent) -> Result<()> {
     server.sees(BOARD, Status::Alive)?;
     server.shows_check(BOARD, "serfHealth", "passing")
-}
-
-/// The position of the leader in `servers`, if all of them name the same one.
-fn leader(servers: &[Agent]) -> Result<usize> {
-    let mut named = Vec::new();
-    for server in servers {
-        named.push(server.http.get("/v1/status/leader")?.as_str().unwrap_or_default().to_owned());
-    }
-    let is = |server: &Agent| named.iter().all(|name| name.starts_with(&format!("{}:", server.gossip().ip())));
-    servers.iter().position(is).ok_or_else(|| format!("the leader is {named:?}").into())
 }
 
 /// Sends every malformed vector to a gossip port.

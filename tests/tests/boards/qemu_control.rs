@@ -2,15 +2,14 @@
 
 use std::{fs, time::Duration};
 
-use agent_embedded::provision::Settings;
+use agent_embedded::{provision::Settings, report};
 use agent_tests::{
     Result,
+    cli::is_refused,
     cluster::Cluster,
-    ether::Switch,
-    gateway::Gateway,
     peers::root,
     process::Process,
-    qemu::{Board, LM3S6965EVB, MPS2_AN386, Model, Network, RISCV32_VIRT, WITHOUT_GOSSIP},
+    qemu::{Board, LM3S6965EVB, MPS2_AN386, Model, RISCV32_VIRT, WITHOUT_GOSSIP},
     subject, wait,
 };
 
@@ -21,9 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 fn start(cluster: &Cluster, name: &str, is_it: impl Fn(&str) -> bool) -> Result<String> {
     wait::until(&format!("the start of {name}"), TIMEOUT, || {
         cluster.shows_check(name, "serfHealth", "passing")?;
-        let node = cluster.get(&format!("/v1/catalog/node/{name}"))?;
-        let start = node["Node"]["Meta"]["lictor-start"].as_str().filter(|start| is_it(start));
-        Ok(start.ok_or_else(|| node.to_string())?.to_owned())
+        let start = cluster.node(name).meta("lictor-start")?;
+        wait::check(!start.is_empty() && is_it(&start), || start.clone())?;
+        Ok(start)
     })
 }
 
@@ -31,11 +30,6 @@ fn elf(model: &'static Model) -> Result<String> {
     // The command finds the decoder beside its own program.
     subject::built("agent-log", "lictor-defmt")?;
     Ok(format!("-elf={}", model.firmware().display()))
-}
-
-fn refusal(cluster: &Cluster, args: &[&str], cause: &str) -> Result<()> {
-    let said = cluster.manage(args).map_or_else(|error| error.to_string(), |said| format!("it succeeded: {said}"));
-    wait::check(said.contains(cause) && !said.starts_with("it succeeded"), || format!("{args:?}: {said}"))
 }
 
 /// Makes a board in its first start panic, and reads what it has logged before.
@@ -71,32 +65,26 @@ fn a_board_restarts_blinks_and_shows_its_log_from_before_a_panic() -> Result<()>
     let page = fs::read(cluster.path("oven.img"))?;
     let own_token = format!("-token={}", Settings::decode(&page)?.token);
     for action in ["restart", "identify", "logs"] {
-        refusal(&cluster, &["device", action, &own_token, "oven"], "Permission denied")?;
-        refusal(&cluster, &["device", action, "server-1"], "is not a board")?;
+        is_refused(cluster.manage(&["device", action, &own_token, "oven"]), "Permission denied")?;
+        is_refused(cluster.manage(&["device", action, "server-1"]), "is not a board")?;
     }
-    refusal(&cluster, &["device", "logs", "oven"], "-elf=FILE")?;
-    refusal(&cluster, &["device", "logs", &elf(&LM3S6965EVB)?, "oven"], "does not match")?;
+    is_refused(cluster.manage(&["device", "logs", "oven"]), "-elf=FILE")?;
+    is_refused(cluster.manage(&["device", "logs", &elf(&LM3S6965EVB)?, "oven"]), "does not match")?;
 
     shows_a_panic(&cluster, &board, &MPS2_AN386, "oven")?;
 
-    let mut follow = cluster.command(&["device", "logs", "-cluster=cluster", "-follow", &elf(&MPS2_AN386)?, "oven"]);
-    follow.env_remove("CONSUL_HTTP_TOKEN");
+    let follow = cluster.command(&["device", "logs", "-cluster=cluster", "-follow", &elf(&MPS2_AN386)?, "oven"]);
     let follower = Process::start("the command", follow, &cluster.path("followed"))?;
-    let follows =
-        |text: &str| wait::until(text, TIMEOUT, || wait::check(follower.log().contains(text), || follower.log()));
     cluster.manage(&["device", "identify", "-duration=1m", "oven"])?;
     for is_lit in [true, false, true] {
         // The register of the LEDs.
         wait::until("the LED", TIMEOUT, || wait::check(board.word(0x4002_8000) == u32::from(is_lit), String::new))?;
     }
-    follows("blinking for 60 s")?;
+    follower.wait_for_log("blinking for 60 s", TIMEOUT)?;
     restarts_once(&cluster, "oven")?;
-    wait::until("the reason in the check", TIMEOUT, || {
-        let checks = cluster.get("/v1/health/node/oven")?.to_string();
-        wait::check(checks.contains("reset=requested "), || checks)
-    })?;
-    follows("up, start 3")?;
-    let log = fs::read_to_string(cluster.path("followed"))?;
+    cluster.node("oven").within(TIMEOUT).wait_for_output(report::CHECK, "reset=requested ")?;
+    follower.wait_for_log("up, start 3", TIMEOUT)?;
+    let log = follower.log();
     wait::check(log.matches("blinking for").count() == 1, || log)
 }
 
@@ -104,27 +92,23 @@ fn a_board_restarts_blinks_and_shows_its_log_from_before_a_panic() -> Result<()>
 #[test]
 #[ignore = "it starts three servers and six boards"]
 fn every_firmware_obeys_with_and_without_gossip_in_a_cluster_of_three() -> Result<()> {
-    let cluster = Cluster::secure().servers(3).start()?;
-    let switch = Switch::new(3);
-    let _gateway = Gateway::new(&switch, &cluster.network)?;
-    let remote = |model, name: &str, number| -> Result<Board> {
-        let image = cluster.provision(name, &["-remote", "-service=door", "-service=thermo"])?;
-        Ok(Board::start_with_page(model, number, Network::Cable(switch.plug()?.1), &image))
-    };
+    let cluster = Cluster::secure().servers(3).router().start()?;
+    let remote =
+        |model, name| cluster.add_board_with_flags(model, name, &["-remote", "-service=door", "-service=thermo"]);
     let boards = [
         ("riscv", cluster.add_board(&RISCV32_VIRT, "riscv")?),
         ("small", cluster.add_board(&LM3S6965EVB, "small")?),
-        ("remote-mps2", remote(&MPS2_AN386, "remote-mps2", 6)?),
-        ("remote-riscv", remote(&RISCV32_VIRT, "remote-riscv", 7)?),
-        ("remote-small", remote(&LM3S6965EVB, "remote-small", 8)?),
-        ("door", remote(&WITHOUT_GOSSIP, "door", 9)?),
+        ("remote-mps2", remote(&MPS2_AN386, "remote-mps2")?),
+        ("remote-riscv", remote(&RISCV32_VIRT, "remote-riscv")?),
+        ("remote-small", remote(&LM3S6965EVB, "remote-small")?),
+        ("door", remote(&WITHOUT_GOSSIP, "door")?),
     ];
     boards.iter().try_for_each(|(name, _)| start(&cluster, name, |_| true).map(drop))?;
     for (at, model) in [(0, &RISCV32_VIRT), (2, &MPS2_AN386), (3, &RISCV32_VIRT)] {
         shows_a_panic(&cluster, &boards[at].1, model, boards[at].0)?;
     }
-    refusal(&cluster, &["device", "identify", "riscv"], "has no LED")?;
-    refusal(&cluster, &["device", "logs", "small"], "keeps no log lines")?;
+    is_refused(cluster.manage(&["device", "identify", "riscv"]), "has no LED")?;
+    is_refused(cluster.manage(&["device", "logs", "small"]), "keeps no log lines")?;
     for (name, board) in &boards {
         if !name.ends_with("riscv") {
             cluster.manage(&["device", "identify", name])?;

@@ -15,16 +15,13 @@ use agent_core::wire::{
 use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
-    http::list,
+    cluster::{Cluster, KEY, KEY_BYTES, SETTLE_TIMEOUT, Status},
     ports,
     qemu::{Board, Forward, LM3S6965EVB, Model, Network, TINY},
-    scenario::{KEY, KEY_BYTES},
     serf::Serf,
     subject::Program,
     wait,
 };
-use serde_json::json;
 
 /// Members that do not really exist. A push/pull with all of them has some 30,000 bytes before compression.
 const CROWD: u32 = 200;
@@ -90,60 +87,41 @@ fn invite(agent: SocketAddr, ip: std::net::IpAddr, encrypted: bool) -> Result<()
     Ok(())
 }
 
-/// Restarts a real server among `count` boards. It rejoins through one member of its Serf snapshot.
-fn rejoin(count: u8) -> Result<()> {
-    let network = ports::Network::free()?;
-    let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({ "encrypt": KEY }))?;
-    server.ready()?;
-    let seed = server.gossip().to_string();
-    let mut boards = Vec::new();
-    for host in 2..2 + count {
-        let (name, forward) = (format!("board-{host}"), Forward::new(&network, host));
-        let mut settings = Settings { node_name: &name, advertise: forward.advertise(), ..Settings::default() };
-        settings.seeds.push(&seed).map_err(|_| "more than four seeds")?;
-        settings.keys.push(&KEY_BYTES).map_err(|_| "more than four keys")?;
-        let board = Board::start(host, Network::Forward(forward), &settings);
-        boards.push((name.clone(), board));
-    }
-    let watches_all = |server: &Agent| {
-        let (members, checks) = (server.http.get("/v1/agent/members")?, server.http.get("/v1/health/state/passing")?);
-        let is_watched = |name: &str| {
-            list(&members).iter().any(|row| row["Name"] == name && row["Status"] == Status::Alive as u64)
-                && list(&checks).iter().any(|row| row["Node"] == name && row["CheckID"] == "serfHealth")
-        };
-        let missing = boards.iter().filter(|(name, _)| !is_watched(name)).count();
-        wait::check(missing == 0, || format!("{missing} of {count} boards are no members, or have no serfHealth"))
+/// Restarts a real server among many boards. It rejoins through one member of its Serf snapshot.
+#[test]
+fn a_real_server_that_rejoins_through_a_board_learns_all_boards() -> Result<()> {
+    let mut cluster = Cluster::plain().program(Program::Consul).encrypted().start()?;
+    let names: Vec<String> = (1..=24).map(|number| format!("board-{number}")).collect();
+    let _boards = names.iter().map(|name| cluster.add_board(&LM3S6965EVB, name)).collect::<Result<Vec<_>>>()?;
+    let watches_all = |cluster: &Cluster| {
+        names.iter().try_for_each(|name| {
+            cluster.sees(name, Status::Alive)?;
+            cluster.shows_check(name, "serfHealth", "passing")
+        })
     };
-    wait::until("all boards", 2 * SETTLE_TIMEOUT, || watches_all(&server))?;
+    wait::until("all boards", 2 * SETTLE_TIMEOUT, || watches_all(&cluster))?;
     // Gossip about the joins would tell the restarted server about the boards. It ends within this time.
-    wait::holds("all boards", Duration::from_secs(5), || watches_all(&server))?;
+    wait::holds("all boards", Duration::from_secs(5), || watches_all(&cluster))?;
 
-    server.kill()?;
-    server.restart()?;
-    server.ready()?;
+    cluster.servers[0].kill()?;
+    cluster.servers[0].restart()?;
+    cluster.ready()?;
     // If the first board does not answer, Consul only asks the next one after 10 s.
-    wait::until("the rejoin", SETTLE_TIMEOUT, || {
-        wait::check(server.log().contains("Re-joined to previously known node"), || "it is not in the log".into())
-    })?;
-    wait::until("all boards after the restart", SETTLE_TIMEOUT, || watches_all(&server))
+    cluster.server().wait_for_log("Re-joined to previously known node")?;
+    wait::until("all boards after the restart", SETTLE_TIMEOUT, || watches_all(&cluster))
 }
 
 #[test]
-fn a_real_server_that_rejoins_through_a_board_learns_all_boards() {
-    rejoin(24).unwrap();
+fn reads_a_large_push_pull() -> Result<()> {
+    run(&LM3S6965EVB, false)
 }
 
 #[test]
-fn reads_a_large_push_pull() {
-    run(&LM3S6965EVB, false).unwrap();
+fn reads_a_large_encrypted_push_pull() -> Result<()> {
+    run(&LM3S6965EVB, true)
 }
 
 #[test]
-fn reads_a_large_encrypted_push_pull() {
-    run(&LM3S6965EVB, true).unwrap();
-}
-
-#[test]
-fn tiny_firmware_reads_it_too() {
-    run(&TINY, true).unwrap();
+fn tiny_firmware_reads_it_too() -> Result<()> {
+    run(&TINY, true)
 }

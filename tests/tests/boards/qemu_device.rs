@@ -5,37 +5,27 @@ use std::{
     io::{BufRead, BufReader, Write as _},
     os::unix::net::UnixStream,
     process::{Command, Stdio},
-    time::Duration,
 };
 
-use agent_embedded::{
-    provision::{MAX_IMAGE, Settings},
-    report, serial,
-};
+use agent_embedded::{provision::Settings, report, serial};
 use agent_tests::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
+    cli::output,
+    cluster::{Cluster, KEY, SETTLE_TIMEOUT, Status},
     dns::{RecordType, ask},
-    http::{list, text},
+    http::text,
     ports,
     process::Process,
-    qemu::{Board, Button, Forward, MODELS, Model, Network, RISCV32_VIRT},
-    scenario::{KEY, KEY_BYTES, keys::keyring},
+    qemu::{Board, Button, Forward, LM3S6965EVB, MODELS, Model, Network, RISCV32_VIRT},
     subject::Program,
     wait,
 };
 use serde_json::json;
 
-/// A board starts within 50 ms. The limit is higher, because the machine may also be compiling.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::qemu_boot::{START_TIMEOUT, page};
+
 /// 32 bytes in base64.
 const NEW: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
-
-fn image(settings: &Settings<'_>) -> Vec<u8> {
-    let mut page = [0; MAX_IMAGE];
-    let len = settings.encode(&mut page).unwrap();
-    page[..len].to_vec()
-}
 
 fn line(image: &[u8]) -> String {
     let mut line = serial::COMMAND.to_owned();
@@ -71,12 +61,12 @@ fn is_given_settings(model: &'static Model) {
     assert_eq!(words[..3], ["lictor", "1", model.name]);
     assert_eq!(words[4..], ["020000000008", "the settings page is blank: write settings to it"]);
 
-    let mut damaged = image(&Settings { node_name: "north", ..Settings::default() });
+    let mut damaged = page(&Settings { node_name: "north", ..Settings::default() });
     damaged[20] ^= 1;
     for (sent, wanted) in [
         ("settings zz\n".to_owned(), "refused something else than hexadecimal digits"),
         (line(&damaged), "refused settings are damaged: write them again"),
-        (line(&image(&Settings { node_id: "7", ..Settings::default() })), "refused the node id"),
+        (line(&page(&Settings { node_id: "7", ..Settings::default() })), "refused the node id"),
     ] {
         port.write_all(sent.as_bytes()).unwrap();
         let answer = answers.by_ref().find(|line| !line.starts_with("lictor ")).unwrap();
@@ -99,26 +89,17 @@ fn is_given_settings(model: &'static Model) {
     board.wait_for("agent north up, start 1,", START_TIMEOUT);
 }
 
-fn joined(number: u8, network: &ports::Network, host: u8, settings: &Settings<'_>, seed: &str) -> Board {
-    let forward = Forward::new(network, host);
-    let mut settings = Settings { advertise: forward.advertise(), ..settings.clone() };
-    settings.seeds.push(seed).unwrap();
-    Board::start(number, Network::Forward(forward), &settings)
-}
-
 /// After a power cut the board continues where it was. It is alive again without having to refute its death, and it
 /// has the key that the cluster has changed to meanwhile.
-fn remembers() -> Result<()> {
-    let network = ports::Network::free()?;
-    let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({ "encrypt": KEY }))?;
-    server.ready()?;
-    let mut settings = Settings { node_name: "board-kept", ..Settings::default() };
-    settings.keys.push(&KEY_BYTES).map_err(|_| "one of four")?;
-    let mut board = joined(7, &network, 2, &settings, &server.gossip().to_string());
+#[test]
+fn power_cut_and_back_it_goes_on_where_it_was() -> Result<()> {
+    let cluster = Cluster::plain().program(Program::Consul).encrypted().start()?;
+    let mut board = cluster.add_board(&LM3S6965EVB, "board-kept")?;
+    let node = cluster.node("board-kept");
     board.wait_for("agent board-kept up, start 1, incarnation 1", START_TIMEOUT);
-    wait::until("the board in the pool", SETTLE_TIMEOUT, || server.sees("board-kept", Status::Alive))?;
+    node.wait_for_status(Status::Alive)?;
     for change in [format!("-install={NEW}"), format!("-use={NEW}"), format!("-remove={KEY}")] {
-        keyring(Program::Consul, &server, &[&change])?;
+        cluster.run(&["keyring", &change])?;
     }
     let is_kept = || {
         let key: Vec<u8> = (0..32).collect();
@@ -127,10 +108,10 @@ fn remembers() -> Result<()> {
     wait::until("the new key in flash", SETTLE_TIMEOUT, is_kept)?;
     for (start, incarnation) in [(2, 257), (3, 513)] {
         board.power_off();
-        wait::until("its end", SETTLE_TIMEOUT, || server.sees("board-kept", Status::Failed))?;
+        node.wait_for_status(Status::Failed)?;
         board.power_on();
         board.wait_for(&format!("agent board-kept up, start {start}, incarnation {incarnation}"), START_TIMEOUT);
-        wait::until("its return", SETTLE_TIMEOUT, || server.sees("board-kept", Status::Alive))?;
+        node.wait_for_status(Status::Alive)?;
         let seen = board.lines();
         board.press(Button::Left);
         let own = board.wait_for_new(seen, "own incarnation", START_TIMEOUT);
@@ -139,27 +120,20 @@ fn remembers() -> Result<()> {
     board.note_stack()
 }
 
-#[test]
-fn power_cut_and_back_it_goes_on_where_it_was() {
-    remembers().unwrap();
-}
-
 /// Two boards have chips with the same id. The second one is of another kind, and was set up with the command line
 /// alone. Both are in the catalog, with their type and their state. A third board has the node id of the first one in
 /// its settings, and logs the conflict.
-fn reports() -> Result<()> {
-    let network = ports::Network::free()?;
-    let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({}))?;
-    server.ready()?;
-    let seed = server.gossip().to_string();
-    let settings = Settings { node_name: "board-told", ..Settings::default() };
-    let _told = joined(7, &network, 2, &settings, &seed);
+#[test]
+fn the_catalog_says_what_and_how_boards_are() -> Result<()> {
+    let cluster = Cluster::plain().program(Program::Consul).start()?;
+    let server = cluster.server();
+    let told = cluster.add_board(&LM3S6965EVB, "board-told")?;
 
     let folder = tempfile::tempdir()?;
     let path = |name: &str| folder.path().join(name).display().to_string();
-    let forward = Forward::new(&network, 3);
+    let forward = Forward::new(&cluster.network, cluster.next_host());
     let settings = json!({
-        "name": "board-flashed", "seeds": [seed], "advertise": format!("{}:{}", forward.address, forward.gossip),
+        "name": "board-flashed", "seeds": [server.gossip()], "advertise": format!("{}:{}", forward.address, forward.gossip),
         "ports": { "gossip": 7301, "dns": forward.dns },
         "services": [{ "name": "pump", "address": "192.0.2.9", "port": 502, "check": { "name": "heat", "args": ["0"], "interval": "1s" } }],
         "checks": [
@@ -170,37 +144,29 @@ fn reports() -> Result<()> {
     device(&["provision", &format!("-out={}", path("image")), "-"], &settings.to_string())?;
     // A folder with prebuilt firmware.
     std::fs::copy(RISCV32_VIRT.firmware(), path("riscv32-virt.elf"))?;
-    let sums = Command::new("sha256sum").arg("riscv32-virt.elf").current_dir(&folder).output()?;
-    std::fs::write(path("SHA256SUMS"), sums.stdout)?;
+    let sums = output(Command::new("sha256sum").arg("riscv32-virt.elf").current_dir(&folder))?;
+    std::fs::write(path("SHA256SUMS"), sums)?;
     let mut flash = Command::new(Program::Lictor.program()?);
-    flash.args(["device", "flash", "-board=riscv32-virt", "-mac=02:00:00:00:00:07"]);
+    flash.args(["device", "flash", "-board=riscv32-virt", &format!("-mac=02:00:00:00:00:{:02x}", told.number())]);
     flash.args([format!("-settings={}", path("image")), format!("-flash={}", path("flash"))]);
     flash.arg(folder.path());
     let _flashed = Process::start("device flash", flash, &folder.path().join("log"))?;
 
-    let catalog = |name: &str, board: &str| -> Result<String> {
-        let node = server.http.get(&format!("/v1/catalog/node/{name}"))?["Node"].take();
-        let meta = &node["Meta"];
-        wait::check(meta["board"] == board && meta["firmware"] == env!("CARGO_PKG_VERSION"), || node.to_string())?;
-        Ok(text(&node, "ID").to_owned())
+    let id_of = |name: &str, board: &str| -> Result<String> {
+        cluster.node(name).wait_for_meta(&[("board", board), ("firmware", env!("CARGO_PKG_VERSION"))])?;
+        Ok(text(&cluster.get(&format!("/v1/catalog/node/{name}"))?["Node"], "ID").to_owned())
     };
-    let id = wait::until("the first one's metadata", SETTLE_TIMEOUT, || catalog("board-told", "lm3s6965evb"))?;
-    let other = wait::until("the second one's metadata", SETTLE_TIMEOUT, || catalog("board-flashed", "riscv32-virt"))?;
-    wait::check(id != other, || format!("both have the id {id}"))?;
-    wait::until("the service of its settings", SETTLE_TIMEOUT, || server.shows_service("board-flashed", "pump"))?;
+    let id = id_of("board-told", "lm3s6965evb")?;
+    assert_ne!(id_of("board-flashed", "riscv32-virt")?, id);
+    cluster.node("board-flashed").wait_for_service("pump")?;
     for check in ["service:pump", "door", "page"] {
-        wait::until("a check of its settings", SETTLE_TIMEOUT, || {
-            server.shows_check("board-flashed", check, "passing")
-        })?;
+        cluster.node("board-flashed").wait_for_check(check, "passing")?;
     }
     for name in ["board-told", "board-flashed"] {
         wait::until("why it started", SETTLE_TIMEOUT, || {
-            let checks = server.http.get(&format!("/v1/health/node/{name}"))?;
-            let board = list(&checks).iter().find(|row| text(row, "CheckID") == report::CHECK);
+            let check = cluster.node(name).check(report::CHECK)?;
             // No emulated model knows the reason of a reset.
-            wait::check(board.is_some_and(|row| text(row, "Output").starts_with("reset=unknown ")), || {
-                checks.to_string()
-            })
+            wait::check(text(&check, "Output").starts_with("reset=unknown "), || check.to_string())
         })?;
     }
     wait::until("its DNS", SETTLE_TIMEOUT, || {
@@ -218,15 +184,10 @@ fn reports() -> Result<()> {
         wait::check(has("board-told", "lm3s6965evb") && has("board-flashed", "riscv32-virt"), || list.clone())
     })?;
 
-    let copied = Settings { node_name: "board-copied", node_id: &id, ..Settings::default() };
-    let copied = joined(9, &network, 4, &copied, &seed);
+    let settings = Settings { node_id: &id, ..cluster.board_settings("board-copied") };
+    let copied = cluster.add_board_with_settings(&LM3S6965EVB, settings)?;
     // It is random how the board first hears of the other one. If it hears by gossip, the log line has the other
     // board's name. After a push/pull, the line only says that there is such a board.
     copied.wait_for("have one node id", SETTLE_TIMEOUT);
     server.sees("board-told", Status::Alive)
-}
-
-#[test]
-fn the_catalog_says_what_and_how_boards_are() {
-    reports().unwrap();
 }

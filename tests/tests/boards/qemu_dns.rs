@@ -8,7 +8,9 @@ use std::{
 
 use agent_embedded::provision::Settings;
 use agent_tests::{
-    Result, ports,
+    Result,
+    cli::Outcome,
+    dns, ports,
     qemu::{Board, Forward, Network},
     wait,
 };
@@ -17,10 +19,10 @@ use hickory_proto::{
     rr::{Name, RData, RecordType},
 };
 
-/// A board starts within 50 ms, and answers within 2 ms. The limits are higher, because the machine may also be
-/// compiling.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::qemu_boot::START_TIMEOUT;
+
 const BOARD: &str = "board-names";
+const TARGET: &str = "board-names.node.dc1.consul.";
 
 /// The questions: name, type, and number of records in the answer.
 const QUESTIONS: [(&str, RecordType, usize); 12] = [
@@ -37,6 +39,13 @@ const QUESTIONS: [(&str, RecordType, usize); 12] = [
     ("nobody.node.consul", RecordType::A, 0),
     ("nobody.service.consul", RecordType::SRV, 0),
 ];
+
+fn connect(door: SocketAddr) -> Result<UdpSocket> {
+    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+    socket.set_read_timeout(Some(Duration::from_secs(2)))?;
+    socket.connect(door)?;
+    Ok(socket)
+}
 
 /// Asks one question with the library, which also reads the answer.
 fn ask(socket: &UdpSocket, id: u16, name: &str, kind: RecordType, edns: bool) -> Result<Message> {
@@ -66,9 +75,7 @@ fn ask(socket: &UdpSocket, id: u16, name: &str, kind: RecordType, edns: bool) ->
 
 /// The library finds the expected records, with and without EDNS.
 fn library_reads(door: SocketAddr) -> Result<()> {
-    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-    socket.set_read_timeout(Some(Duration::from_secs(2)))?;
-    socket.connect(door)?;
+    let socket = connect(door)?;
     for (number, (name, kind, records)) in QUESTIONS.into_iter().enumerate() {
         for edns in [false, true] {
             let id = number as u16 * 2 + u16::from(edns);
@@ -84,14 +91,12 @@ fn library_reads(door: SocketAddr) -> Result<()> {
                 RData::SRV(srv) => Some((srv.port, srv.target.to_utf8())),
                 _ => None,
             });
-            wait::check(kind != RecordType::SRV || !known || srv == Some((8301, target())), || format!("{srv:?}"))?;
+            wait::check(kind != RecordType::SRV || !known || srv == Some((8301, TARGET.into())), || {
+                format!("{srv:?}")
+            })?;
         }
     }
     Ok(())
-}
-
-fn target() -> String {
-    format!("{BOARD}.node.dc1.consul.")
 }
 
 /// With and without EDNS, the program shows the right status and the right number of answers, and no warning.
@@ -100,12 +105,12 @@ fn program_reads(program: &str, door: SocketAddr) -> Result<()> {
         for way in ["+edns", "+noedns"] {
             let server = format!("@{}", door.ip());
             let args = [&server, "-p", &door.port().to_string(), name, &kind.to_string(), way, "+norecurse", "+notcp"];
-            let output = Command::new(program).args(args).output().map_err(|error| format!("{program}: {error}"))?;
-            let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+            let outcome = Outcome::of(Command::new(program).args(args))?;
+            let text = outcome.text();
             let status = if name.starts_with("nobody") { "status: NXDOMAIN" } else { "status: NOERROR" };
             // Both programs show the number like this, but with different capital letters.
             let answers = format!("answer: {records}");
-            let is_right = output.status.success()
+            let is_right = outcome.code == 0
                 && text.contains(status)
                 && text.to_lowercase().contains(&answers)
                 && !text.to_lowercase().contains("warning")
@@ -118,9 +123,7 @@ fn program_reads(program: &str, door: SocketAddr) -> Result<()> {
 
 /// Measures how long answers take. There is no limit, because other work on the machine slows them down.
 fn measure(door: SocketAddr) -> Result<()> {
-    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-    socket.set_read_timeout(Some(Duration::from_secs(2)))?;
-    socket.connect(door)?;
+    let socket = connect(door)?;
     let mut times = Vec::new();
     for id in 0..1000 {
         let start = Instant::now();
@@ -135,7 +138,8 @@ fn measure(door: SocketAddr) -> Result<()> {
     agent_tests::keep_figures("dns-of-a-board", &line)
 }
 
-fn run() -> Result<()> {
+#[test]
+fn everybody_reads_its_answers() -> Result<()> {
     let forward = Forward::new(&ports::Network::free()?, 1);
     let settings = Settings { node_name: BOARD, ..Settings::default() };
     let board = Board::start(4, Network::Forward(forward), &settings);
@@ -143,7 +147,7 @@ fn run() -> Result<()> {
     let door = (forward.address, forward.dns).into();
     // The check of its sensor must pass first.
     wait::until("the service's address", START_TIMEOUT, || {
-        let answer = agent_tests::dns::ask(door, "thermo.service.consul", agent_tests::dns::RecordType::A)?;
+        let answer = dns::ask(door, "thermo.service.consul", dns::RecordType::A)?;
         wait::check(answer.records.len() == 1, || format!("{answer:?}"))
     })?;
     library_reads(door)?;
@@ -151,9 +155,4 @@ fn run() -> Result<()> {
     program_reads("kdig", door)?;
     measure(door)?;
     board.note_stack()
-}
-
-#[test]
-fn everybody_reads_its_answers() {
-    run().unwrap();
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent_core::{rand::Rng, wire::crc};
-use agent_embedded::provision::{HEADER, MAX_IMAGE, Settings};
+use agent_embedded::provision::{HEADER, Settings};
 use agent_tests::{
     Result,
     cluster::SETTLE_TIMEOUT,
@@ -18,8 +18,8 @@ use agent_tests::{
     wait,
 };
 
-/// A board starts within 50 ms. The limit is higher, because the machine may also be compiling.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::qemu_boot::{START_TIMEOUT, page};
+
 const BOARD: &str = "board-alone";
 /// Datagrams between two honest questions. The board's queue holds four questions, including the honest one.
 const BURST: usize = 3;
@@ -36,15 +36,21 @@ impl Alone {
         Ok(Alone { board: Board::start_with_page(&LM3S6965EVB, 6, Network::Forward(forward), page), forward })
     }
 
+    /// Starts it with settings that work, and waits for its agent.
+    fn boot() -> Result<Self> {
+        let alone = Alone::start(&page(&Settings { node_name: BOARD, ..Settings::default() }))?;
+        alone.board.wait_for("agent board-alone up", START_TIMEOUT);
+        Ok(alone)
+    }
+
     /// Checks that the board answers an honest question about itself. Some copies of the question may get lost in a
     /// full queue.
-    fn is_well(&self, name: &str) -> Result<()> {
-        let door = (self.forward.address, self.forward.dns).into();
+    fn is_well(&self) -> Result<()> {
         wait::until("the board's answer", SETTLE_TIMEOUT, || {
             let stopped = ["panic at", "fault at"].into_iter().find(|text| self.board.has_logged(text));
             assert!(stopped.is_none(), "the board stopped: {stopped:?}");
             let answer =
-                dns::ask_within(door, &format!("{name}.node.consul"), RecordType::A, Duration::from_millis(100))?;
+                dns::ask_within(self.dns(), "board-alone.node.consul", RecordType::A, Duration::from_millis(100))?;
             wait::check(matches!(answer.records[..], [Record::A(_)]), || format!("{answer:?}"))
         })
     }
@@ -58,12 +64,6 @@ impl Alone {
     }
 }
 
-fn page(settings: &Settings<'_>) -> Vec<u8> {
-    let mut page = [0; MAX_IMAGE];
-    let len = settings.encode(&mut page).unwrap();
-    page[..len].to_vec()
-}
-
 fn throw(board: &Alone, door: SocketAddr, from: &[Vec<u8>], count: usize) -> Result<()> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     let mut rng = Rng::from_seed(&[9; 32]);
@@ -71,7 +71,7 @@ fn throw(board: &Alone, door: SocketAddr, from: &[Vec<u8>], count: usize) -> Res
         for _ in 0..BURST {
             socket.send_to(&spoil(from, &mut rng), door)?;
         }
-        board.is_well(BOARD)?;
+        board.is_well()?;
     }
     Ok(())
 }
@@ -100,10 +100,8 @@ fn questions() -> Vec<Vec<u8>> {
 #[test]
 fn hostile_datagrams_and_questions_are_survived() {
     let long = agent_tests::is_long();
-    let settings = Settings { node_name: BOARD, ..Settings::default() };
-    let board = Alone::start(&page(&settings)).unwrap();
-    board.board.wait_for("agent board-alone up", START_TIMEOUT);
-    board.is_well(BOARD).unwrap();
+    let board = Alone::boot().unwrap();
+    board.is_well().unwrap();
     throw(&board, board.gossip(), &vectors("udp").unwrap(), if long { 100_000 } else { 10_000 }).unwrap();
     throw(&board, board.dns(), &questions(), if long { 100_000 } else { 10_000 }).unwrap();
     board.board.note_stack().unwrap();
@@ -111,9 +109,7 @@ fn hostile_datagrams_and_questions_are_survived() {
 
 #[test]
 fn hostile_streams_are_survived() {
-    let settings = Settings { node_name: BOARD, ..Settings::default() };
-    let board = Alone::start(&page(&settings)).unwrap();
-    board.board.wait_for("agent board-alone up", START_TIMEOUT);
+    let board = Alone::boot().unwrap();
     let (vectors, mut rng) = (vectors("tcp").unwrap(), Rng::from_seed(&[4; 32]));
     for _ in 0..200 {
         // The board may also refuse or reset the connection.
@@ -122,7 +118,7 @@ fn hostile_streams_are_survived() {
             let _ = stream.write_all(&spoil(&vectors, &mut rng)).and_then(|()| stream.shutdown(Shutdown::Write));
             let _ = stream.read_to_end(&mut Vec::new());
         }
-        board.is_well(BOARD).unwrap();
+        board.is_well().unwrap();
     }
     board.board.note_stack().unwrap();
 }

@@ -10,12 +10,11 @@ use std::{
 use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
+    cluster::{Builder, Cluster, SETTLE_TIMEOUT, Status},
     dns::{self, Record, RecordType},
     http::{list, text},
-    ports,
     qemu::{Board, Button, Forward, LM3S6965EVB, MPS2_AN386, Model, Network, RISCV32_VIRT},
-    scenario::{KEY, KEY_BYTES, join::in_good_standing, member::Subject, pool},
+    scenario::{join::in_good_standing, member::Subject, pool},
     subject::Program,
     wait,
 };
@@ -30,33 +29,21 @@ const SERVICE: &str = "thermo.service.consul";
 /// A real server, a real client and a board.
 struct Trio {
     model: &'static Model,
-    server: Agent,
-    client: Agent,
+    name: &'static str,
     board: Board,
-    name: String,
-    seed: String,
-    forward: Forward,
-    encrypted: bool,
+    cluster: Cluster,
 }
 
 impl Trio {
-    fn start(model: &'static Model, name: &str, encrypted: bool) -> Result<Self> {
-        let network = ports::Network::free()?;
-        let settings = if encrypted { json!({ "encrypt": KEY }) } else { json!({}) };
-        let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &settings)?;
-        let mut client = Agent::start(network, 2, Program::Consul, Role::Client(1), &settings)?;
-        server.ready()?;
-        client.ready()?;
-        wait::until("the client in the cluster", SETTLE_TIMEOUT, || server.sees(&client.name, Status::Alive))?;
-        let (seed, forward) = (server.gossip().to_string(), Forward::new(&network, 3));
+    fn start(builder: Builder<'_>, model: &'static Model, name: &'static str) -> Result<Self> {
+        let cluster = builder.program(Program::Consul).clients(1).start()?;
         model.firmware();
         let start = Instant::now();
-        let board = board(model, name, &seed, forward, encrypted);
-        let trio = Trio { model, server, client, board, name: name.into(), seed, forward, encrypted };
+        let trio = Trio { model, name, board: cluster.add_board(model, name)?, cluster };
         trio.print_figures(start)?;
         trio.is(Status::Alive)?;
         trio.check_is("serfHealth", "passing")?;
-        for agent in [&trio.server, &trio.client] {
+        for agent in trio.cluster.agents() {
             trio.board.wait_for(&format!("member {} alive", agent.name), SETTLE_TIMEOUT);
         }
         Ok(trio)
@@ -67,15 +54,15 @@ impl Trio {
         let finds = |door: SocketAddr| {
             // An agent that does not run yet gives no answer at all.
             let answer = dns::ask_within(door, SERVICE, RecordType::A, Duration::from_millis(50))?;
-            wait::check(answer.records == [Record::A(self.forward.address)], || format!("{answer:?}"))
+            wait::check(answer.records == [Record::A(self.cluster.address_of(&self.board))], || format!("{answer:?}"))
         };
         let goals: [(&str, &(dyn Fn() -> Result<()> + Sync)); 4] = [
             ("its agent runs and has registered its service", &|| {
                 wait::check(self.board.has_logged(&format!("agent {} up", self.name)), || "not yet".into())
             }),
-            ("the server sees it alive", &|| self.server.sees(&self.name, Status::Alive)),
-            ("its own DNS finds its service", &|| finds((self.forward.address, self.forward.dns).into())),
-            ("the server's DNS finds its service", &|| finds(self.server.dns())),
+            ("the server sees it alive", &|| self.cluster.sees(self.name, Status::Alive)),
+            ("its own DNS finds its service", &|| finds(self.cluster.dns_of(&self.board))),
+            ("the server's DNS finds its service", &|| finds(self.cluster.server().dns())),
         ];
         thread::scope(|scope| {
             let reach = |(what, goal): (&'static str, &'_ (dyn Fn() -> Result<()> + Sync))| {
@@ -88,43 +75,35 @@ impl Trio {
         })
     }
 
-    /// Switches the board, which is off, on again.
+    /// Replaces the board, which is off, by one at the same address whose flash has only the settings.
     fn power_on(&mut self) {
-        self.board = board(self.model, &self.name, &self.seed, self.forward, self.encrypted);
+        let forward = Forward::new(&self.cluster.network, self.board.number());
+        let settings = Settings { advertise: forward.advertise(), ..self.cluster.board_settings(self.name) };
+        self.board = Board::start_model(self.model, self.board.number(), Network::Forward(forward), &settings);
     }
 
     /// Waits until both real agents see the board with this status.
     fn is(&self, status: Status) -> Result<()> {
         wait::until("the board's status", SETTLE_TIMEOUT, || {
-            self.server.sees(&self.name, status)?;
-            self.client.sees(&self.name, status)
+            self.cluster.agents().try_for_each(|agent| agent.sees(self.name, status))
         })
     }
 
     fn check_is(&self, check: &str, status: &str) -> Result<()> {
-        wait::until("the board's check", SETTLE_TIMEOUT, || self.server.shows_check(&self.name, check, status))
+        self.cluster.node(self.name).wait_for_check(check, status)
     }
 
     fn stays_in_good_standing(&self) -> Result<()> {
         // Longer than the time between two push/pulls. The long run also covers the leader's comparisons of the catalog
         // with the members.
         let span = agent_tests::watch_time(Duration::from_secs(35), Duration::from_secs(180));
-        in_good_standing(&self.server, &self.client, &self.name, span)
+        in_good_standing(self.cluster.server(), &self.cluster.clients[0], self.name, span)
     }
-}
-
-fn board(model: &'static Model, name: &str, seed: &str, forward: Forward, encrypted: bool) -> Board {
-    let mut settings = Settings { node_name: name, advertise: forward.advertise(), ..Settings::default() };
-    settings.seeds.push(seed).expect("one of four");
-    if encrypted {
-        settings.keys.push(&KEY_BYTES).expect("one of four");
-    }
-    Board::start_model(model, 7, Network::Forward(forward), &settings)
 }
 
 /// The board's check follows its sensor. This needs the board's membership in gossip and its own calls to the server.
 fn follows_the_sensor(trio: &mut Trio) -> Result<()> {
-    let row = wait::until("the service", SETTLE_TIMEOUT, || trio.server.shows_service(&trio.name, "thermo"))?;
+    let row = trio.cluster.node(trio.name).wait_for_service("thermo")?;
     wait::check(row["ServicePort"] == 8301 && row["ServiceTags"] == json!(["celsius"]), || format!("catalog: {row}"))?;
     trio.check_is("temperature", "passing")?;
     trio.board.set_sensor(345);
@@ -133,42 +112,41 @@ fn follows_the_sensor(trio: &mut Trio) -> Result<()> {
     trio.check_is("temperature", "passing")?;
     trio.board.set_sensor(999);
     trio.check_is("temperature", "critical")?;
-    let checks = trio.server.http.get(&format!("/v1/health/node/{}", trio.name))?;
-    let output = list(&checks).iter().find(|row| text(row, "CheckID") == "temperature").map(|row| text(row, "Output"));
-    wait::check(output == Some("99.9 °C"), || format!("output {output:?}"))
+    let check = trio.cluster.node(trio.name).check("temperature")?;
+    wait::check(check["Output"] == "99.9 °C", || check.to_string())
 }
 
 /// The board answers DNS queries for names of the cluster. It asks the server about names that it does not know.
 fn answers_questions(trio: &Trio) -> Result<()> {
     trio.check_is("temperature", "passing")?;
-    let door = (trio.forward.address, trio.forward.dns).into();
+    let door = trio.cluster.dns_of(&trio.board);
     let says = |name: &str, kind, code: u8, records: &[Record]| {
         wait::until("the board's answer", SETTLE_TIMEOUT, || {
             let answer = dns::ask(door, name, kind)?;
             wait::check((answer.code, &answer.records[..]) == (code, records), || format!("{name}: {answer:?}"))
         })
     };
-    let own = [Record::A(trio.forward.address)];
+    let own = [Record::A(trio.cluster.address_of(&trio.board))];
     says(SERVICE, RecordType::A, 0, &own)?;
     says(&format!("celsius.{SERVICE}"), RecordType::A, 0, &own)?;
     says(SERVICE, RecordType::Srv, 0, &[Record::Srv(8301, format!("{}.node.dc1.consul", trio.name))])?;
-    let IpAddr::V4(server) = trio.server.gossip().ip() else { unreachable!("loopback networks are 127.0.0.0/8") };
-    says(&format!("{}.node.consul", trio.server.name), RecordType::A, 0, &[Record::A(server)])?;
+    let IpAddr::V4(server) = trio.cluster.server().address() else { unreachable!("loopback networks are 127.0.0.0/8") };
+    says(&format!("{}.node.consul", trio.cluster.server().name), RecordType::A, 0, &[Record::A(server)])?;
     says("nobody.service.consul", RecordType::A, 3, &[])
 }
 
 /// The board leaves when its button is pressed. Its status is then `left`, and it disappears from the catalog.
 fn leaves_on_the_button(trio: &Trio) -> Result<()> {
     let failures = |log: String| log.lines().filter(|line| line.contains("EventMemberFailed: ")).count();
-    let before = failures(trio.server.log());
+    let before = failures(trio.cluster.server().log());
     trio.board.press(Button::Select);
     trio.is(Status::Left)?;
     wait::until("the node's end in the catalog", RECONCILE_TIMEOUT + SETTLE_TIMEOUT, || {
-        let nodes = trio.server.http.get("/v1/catalog/nodes")?;
+        let nodes = trio.cluster.get("/v1/catalog/nodes")?;
         wait::check(list(&nodes).iter().all(|node| text(node, "Node") != trio.name), || nodes.to_string())
     })?;
     // No agent may have declared it failed before it had left.
-    wait::check(failures(trio.server.log()) == before, || "the server logged a failure while it left".into())
+    wait::check(failures(trio.cluster.server().log()) == before, || "the server logged a failure while it left".into())
 }
 
 /// Without power, the board is `failed`. With power, it is alive again, although its incarnation starts over.
@@ -203,8 +181,9 @@ fn loses_its_link(trio: &Trio) -> Result<()> {
 }
 
 /// These run one after the other in one test, so that they share the cluster.
-fn plain() -> Result<()> {
-    let mut trio = Trio::start(&LM3S6965EVB, "board-plain", false)?;
+#[test]
+fn is_a_member_of_a_plain_cluster() -> Result<()> {
+    let mut trio = Trio::start(Cluster::plain(), &LM3S6965EVB, "board-plain")?;
     trio.stays_in_good_standing()?;
     follows_the_sensor(&mut trio)?;
     hears_what_it_is_told(&trio)?;
@@ -214,8 +193,9 @@ fn plain() -> Result<()> {
     trio.board.note_stack()
 }
 
-fn encrypted() -> Result<()> {
-    let trio = Trio::start(&LM3S6965EVB, "board-encrypted", true)?;
+#[test]
+fn is_a_member_of_an_encrypted_cluster() -> Result<()> {
+    let trio = Trio::start(Cluster::plain().encrypted(), &LM3S6965EVB, "board-encrypted")?;
     trio.stays_in_good_standing()?;
     answers_questions(&trio)?;
     trio.board.note_stack()?;
@@ -225,7 +205,7 @@ fn encrypted() -> Result<()> {
 
 /// A user event of a real agent and a key of the real store reach the firmware.
 fn hears_what_it_is_told(trio: &Trio) -> Result<()> {
-    trio.client.cli().run("event -name=warmer payload")?;
+    trio.cluster.clients[0].cli().run("event -name=warmer payload")?;
     trio.board.wait_for("event consul:event:warmer", SETTLE_TIMEOUT);
     if trio.model.name != RISCV32_VIRT.name {
         // The other boards have no room for the connection that watches a key.
@@ -235,18 +215,18 @@ fn hears_what_it_is_told(trio: &Trio) -> Result<()> {
     let url = format!("/v1/kv/{KEY_NAME}");
     trio.board.wait_for(&format!("key {KEY_NAME} is not there"), SETTLE_TIMEOUT);
     for value in ["hello", "21.5 °C"] {
-        trio.server.http.put(&url, value)?;
+        trio.cluster.server().http.put(&url, value)?;
         trio.board.wait_for(&format!("key {KEY_NAME} has {} bytes: {value}", value.len()), SETTLE_TIMEOUT);
     }
     let seen = trio.board.lines();
-    trio.server.http.delete(&url)?;
+    trio.cluster.server().http.delete(&url)?;
     trio.board.wait_for_new(seen, &format!("key {KEY_NAME} is not there"), SETTLE_TIMEOUT);
     Ok(())
 }
 
 /// Runs the same checks on a board with another chip.
 fn other_chip(model: &'static Model) -> Result<()> {
-    let mut trio = Trio::start(model, model.name, true)?;
+    let mut trio = Trio::start(Cluster::plain().encrypted(), model, model.name)?;
     trio.stays_in_good_standing()?;
     follows_the_sensor(&mut trio)?;
     trio.board.set_sensor(215);
@@ -262,7 +242,8 @@ fn other_chip(model: &'static Model) -> Result<()> {
     }
     trio.board.note_stack()?;
     leaves_on_the_button(&trio)?;
-    for (agent, other) in [(&trio.server, &trio.client), (&trio.client, &trio.server)] {
+    let (server, client) = (trio.cluster.server(), &trio.cluster.clients[0]);
+    for (agent, other) in [(server, client), (client, server)] {
         let failure = format!("EventMemberFailed: {} ", other.name);
         wait::check(!agent.log().contains(&failure), || format!("{} logged {failure}", agent.name))?;
     }
@@ -270,31 +251,21 @@ fn other_chip(model: &'static Model) -> Result<()> {
 }
 
 #[test]
-fn a_riscv32_virt_is_a_member_of_an_encrypted_cluster() {
-    other_chip(&RISCV32_VIRT).unwrap();
+fn a_riscv32_virt_is_a_member_of_an_encrypted_cluster() -> Result<()> {
+    other_chip(&RISCV32_VIRT)
 }
 
 #[test]
-fn an_mps2_an386_is_a_member_of_an_encrypted_cluster() {
-    other_chip(&MPS2_AN386).unwrap();
+fn an_mps2_an386_is_a_member_of_an_encrypted_cluster() -> Result<()> {
+    other_chip(&MPS2_AN386)
 }
 
 #[test]
-fn is_a_member_of_a_plain_cluster() {
-    plain().unwrap();
+fn joins_a_serf_pool_and_leaves() -> Result<()> {
+    pool::joins(Subject::Board, true, true)
 }
 
 #[test]
-fn is_a_member_of_an_encrypted_cluster() {
-    encrypted().unwrap();
-}
-
-#[test]
-fn joins_a_serf_pool_and_leaves() {
-    pool::joins(Subject::Board, true, true).unwrap();
-}
-
-#[test]
-fn joins_a_plain_serf_pool_fails_and_returns() {
-    pool::joins(Subject::Board, false, false).unwrap();
+fn joins_a_plain_serf_pool_fails_and_returns() -> Result<()> {
+    pool::joins(Subject::Board, false, false)
 }

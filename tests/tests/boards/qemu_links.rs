@@ -5,16 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
+    cluster::{Cluster, Role, SETTLE_TIMEOUT, Status},
     ether::{Conditions, Port, Switch},
     gateway::Gateway,
     http::{list, text},
-    ports,
     qemu::{Board, Network},
-    scenario::{KEY, KEY_BYTES},
     subject::Program,
     wait,
 };
@@ -27,19 +24,10 @@ const BOARD: &str = "board-links";
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Length of every fault. In such a small pool, a real agent declares a silent member failed in half this time.
 const FAULT_TIME: Duration = Duration::from_secs(12);
-const FAIR: Conditions = Conditions {
-    loss_per_mille: 0,
-    delay: Duration::ZERO,
-    jitter: Duration::ZERO,
-    twice_per_mille: 0,
-    mtu: 0,
-    cut: false,
-};
 
 /// Two real servers and a board behind a switch and a router.
 struct Site {
-    network: ports::Network,
-    servers: Vec<Agent>,
+    cluster: Cluster,
     switch: Switch,
     gateway: Gateway,
     port: Port,
@@ -48,28 +36,21 @@ struct Site {
 
 impl Site {
     fn start() -> Result<Self> {
-        let network = ports::Network::free()?;
-        let settings = json!({
-            "encrypt": KEY, "leave_on_terminate": true, "autopilot": { "server_stabilization_time": "200ms" },
-        });
-        let mut servers = vec![Agent::start(network, 1, Program::Consul, Role::Server(1), &settings)?];
-        servers[0].ready()?;
+        let first = json!({"leave_on_terminate": true, "autopilot": {"server_stabilization_time": "200ms"}});
+        let cluster =
+            Cluster::plain().program(Program::Consul).encrypted().settings_of(|_, _| first.clone()).start()?;
         let switch = Switch::new(7);
-        let gateway = Gateway::new(&switch, &network)?;
+        let gateway = Gateway::new(&switch, &cluster.network)?;
         let (port, cable) = switch.plug()?;
-        let seed = servers[0].gossip().to_string();
-        let mut board = Settings { node_name: BOARD, ..Settings::default() };
-        board.seeds.push(&seed).map_err(|_| "more than four seeds")?;
-        board.keys.push(&KEY_BYTES).map_err(|_| "more than four keys")?;
-        let board = Board::start(NUMBER, Network::Cable(cable), &board);
-        let site = Site { network, servers, switch, gateway, port, board };
+        let board = Board::start(NUMBER, Network::Cable(cable), &cluster.board_settings(BOARD));
+        let site = Site { cluster, switch, gateway, port, board };
         site.is_back("the start", Instant::now())?;
         Ok(site)
     }
 
-    /// Waits until the newest server sees the board alive, at its address, with its service and a passing check.
+    /// Waits until the running server sees the board alive, at its address, with its service and a passing check.
     fn is_back(&self, what: &str, since: Instant) -> Result<()> {
-        let server = self.servers.last().ok_or("a server")?;
+        let server = self.cluster.server();
         let address = self.gateway.address_of(NUMBER).to_string();
         wait::until(&format!("the board after {what}"), RECOVERY_TIMEOUT.saturating_sub(since.elapsed()), || {
             server.sees(BOARD, Status::Alive)?;
@@ -87,8 +68,8 @@ impl Site {
         self.switch.set(self.port, conditions);
         self.switch.set(self.gateway.port(), conditions);
         self.endure(FAULT_TIME)?;
-        self.switch.set(self.port, FAIR);
-        self.switch.set(self.gateway.port(), FAIR);
+        self.switch.set(self.port, Conditions::default());
+        self.switch.set(self.gateway.port(), Conditions::default());
         self.is_back(what, Instant::now())
     }
 
@@ -102,9 +83,9 @@ impl Site {
 }
 
 fn cable_out_and_back(site: &Site) -> Result<()> {
-    site.switch.set(site.port, Conditions { cut: true, ..FAIR });
-    wait::until("the board's failure", SETTLE_TIMEOUT, || site.servers[0].sees(BOARD, Status::Failed))?;
-    site.switch.set(site.port, FAIR);
+    site.switch.set(site.port, Conditions { cut: true, ..Conditions::default() });
+    site.cluster.node(BOARD).wait_for_status(Status::Failed)?;
+    site.switch.set(site.port, Conditions::default());
     site.is_back("a cut cable", Instant::now())
 }
 
@@ -150,26 +131,23 @@ fn announce(cable: &UdpSocket, address: [u8; 4]) -> Result<()> {
 
 /// The old server is gone for good, and another one has the data.
 fn other_servers(site: &mut Site) -> Result<()> {
-    let settings = json!({ "encrypt": KEY, "bootstrap_expect": 0 });
-    let mut second = Agent::start(site.network, 2, Program::Consul, Role::Server(1), &settings)?;
+    let mut second = site.cluster.start_agent(Program::Consul, Role::Server(1), &json!({"bootstrap_expect": 0}))?;
     second.ready()?;
     wait::until("two voters", SETTLE_TIMEOUT, || {
         let raft = second.http.get("/v1/operator/raft/configuration")?;
         let voters = list(&raft["Servers"]).iter().filter(|server| server["Voter"] == true).count();
         wait::check(voters == 2, || raft.to_string())
     })?;
-    wait::until("the second server, known to the board", SETTLE_TIMEOUT, || {
-        wait::check(site.board.has_logged(&format!("member {} alive", second.name)), || "not yet".into())
-    })?;
-    site.servers[0].terminate()?;
-    site.servers.push(second);
+    site.board.wait_for(&format!("member {} alive", second.name), SETTLE_TIMEOUT);
+    site.cluster.servers[0].terminate()?;
+    site.cluster.servers.push(second);
     site.is_back("other servers", Instant::now())
 }
 
 /// The only server in the board's settings is gone. After a power cut, the board starts with the members that it has
 /// stored.
 fn power_without_its_seed(site: &mut Site) -> Result<()> {
-    let server = site.servers.last().ok_or("a server")?;
+    let server = site.cluster.server();
     let IpAddr::V4(address) = server.gossip().ip() else { unreachable!("loopback networks are 127.0.0.0/8") };
     // The board stores the servers after its gossip keys, whose list ends with a zero. So these bytes are only found if
     // the server is the first one.
@@ -181,7 +159,7 @@ fn power_without_its_seed(site: &mut Site) -> Result<()> {
     })?;
     site.board.power_off();
     // Listen at the address of the old server. A board that only had its settings would connect here first.
-    let seed = TcpListener::bind(site.servers[0].gossip())?;
+    let seed = TcpListener::bind(site.cluster.servers[0].gossip())?;
     seed.set_nonblocking(true)?;
     let seen = site.board.lines();
     site.board.power_on();
@@ -190,15 +168,16 @@ fn power_without_its_seed(site: &mut Site) -> Result<()> {
     site.is_back("power without its seed", Instant::now())
 }
 
-fn run() -> Result<()> {
+#[test]
+fn is_back_after_every_fault() -> Result<()> {
     let mut site = Site::start()?;
     cable_out_and_back(&site)?;
     let stack = site.board.stack_high_water();
-    site.disturb("30 % loss", Conditions { loss_per_mille: 300, twice_per_mille: 50, ..FAIR })?;
+    site.disturb("30 % loss", Conditions { loss_per_mille: 300, twice_per_mille: 50, ..Conditions::default() })?;
     let second = Duration::from_secs(1);
-    site.disturb("2 s round trips", Conditions { delay: second, ..FAIR })?;
+    site.disturb("2 s round trips", Conditions { delay: second, ..Conditions::default() })?;
     site.gateway.set_mtu(576);
-    site.disturb("an MTU of 576", Conditions { mtu: 576, ..FAIR })?;
+    site.disturb("an MTU of 576", Conditions { mtu: 576, ..Conditions::default() })?;
     site.gateway.set_mtu(1500);
     another_router(&site)?;
     another_address(&site)?;
@@ -209,9 +188,4 @@ fn run() -> Result<()> {
     wait::check(grown <= 256, || format!("the stack has grown by {grown} bytes since the first fault"))?;
     site.board.note_stack()?;
     power_without_its_seed(&mut site)
-}
-
-#[test]
-fn is_back_after_every_fault() {
-    run().unwrap();
 }

@@ -11,9 +11,7 @@ use std::{
 use agent_tests::{
     Result,
     cluster::Cluster,
-    ether::Switch,
-    gateway::Gateway,
-    qemu::{Board, LM3S6965EVB, MPS2_AN386, Network, RISCV32_VIRT},
+    qemu::{LM3S6965EVB, MPS2_AN386, RISCV32_VIRT},
     wait,
 };
 use serde_json::json;
@@ -26,12 +24,11 @@ const CHECKERS: [&str; 2] = ["remote", "member"];
 
 #[test]
 fn dead_neighbours_cost_only_their_own_checks() -> Result<()> {
-    let cluster = Cluster::secure().start()?;
-    let switch = Switch::new(3);
-    let gateway = Gateway::new(&switch, &cluster.network)?;
-    gateway.set_lease(Duration::from_secs(3600));
+    let cluster = Cluster::secure().router().start()?;
+    let router = cluster.router();
+    router.gateway.set_lease(Duration::from_secs(3600));
     // The printer is a member too. The two scanners are never on.
-    let [printer, first_scanner, second_scanner] = [3, 8, 9].map(|number| gateway.address_of(number));
+    let [printer, first_scanner, second_scanner] = [3, 8, 9].map(|number| router.address_of(number));
     let check =
         |id: &str, host: Ipv4Addr| json!({ "id": id, "name": id, "tcp": format!("{host}:8301"), "interval": "2s" });
     let listener = TcpListener::bind((cluster.network.address(2), 0))?;
@@ -39,18 +36,14 @@ fn dead_neighbours_cost_only_their_own_checks() -> Result<()> {
     let server = listener.local_addr()?.to_string();
     let healthy = json!({ "id": "healthy", "name": "healthy", "tcp": server, "interval": "1s" });
     let checks = [check("printer", printer), check("first", first_scanner), check("second", second_scanner), healthy];
-    let provision = |name: &str, flags: &[&str]| -> Result<Vec<u8>> {
-        fs::write(cluster.path("board.json"), json!({ "name": name, "checks": checks }).to_string())?;
-        let out = format!("-out={name}.img");
-        cluster.run(&[&["device", "provision", "-cluster=cluster", &out], flags, &["board.json"]].concat())?;
-        Ok(fs::read(cluster.path(&format!("{name}.img")))?)
+    let provision = |name: &str, flags: &[&str]| {
+        let file = format!("{name}.json");
+        fs::write(cluster.path(&file), json!({ "name": name, "checks": checks }).to_string())?;
+        cluster.provision(&file, flags)
     };
-    let start = |model, number, image: &[u8]| -> Result<Board> {
-        Ok(Board::start_with_page(model, number, Network::Cable(switch.plug()?.1), image))
-    };
-    let _remote = start(&MPS2_AN386, 1, &provision("remote", &["-remote", "-heartbeat=10s"])?)?;
-    let _member = start(&RISCV32_VIRT, 2, &provision("member", &[])?)?;
-    let mut printer_board = start(&LM3S6965EVB, 3, &cluster.provision("printer", &[])?)?;
+    let _remote = router.start_board(&MPS2_AN386, 1, &provision("remote", &["-remote", "-heartbeat=10s"])?)?;
+    let _member = router.start_board(&RISCV32_VIRT, 2, &provision("member", &[])?)?;
+    let mut printer_board = router.start_board(&LM3S6965EVB, 3, &cluster.provision("printer", &[])?)?;
 
     let all_show =
         |check: &str, status: &str| CHECKERS.iter().try_for_each(|it| cluster.shows_check(it, check, status));
@@ -65,7 +58,7 @@ fn dead_neighbours_cost_only_their_own_checks() -> Result<()> {
 
     printer_board.power_off();
     wait::holds("health while the printer is still known", FORGOTTEN, all_is_well)?;
-    switch.start_recording();
+    router.switch.start_recording();
     runs.set(0);
     wait::holds("health after it is forgotten", FORGOTTEN, all_is_well)?;
     all_show("printer", "critical")?;
@@ -73,7 +66,7 @@ fn dead_neighbours_cost_only_their_own_checks() -> Result<()> {
     assert!(runs.get() >= 20, "the healthy check has run {} times", runs.get());
     // Each board asks twice in 30 s, so the recording has up to three such pairs.
     for scanner in [first_scanner, second_scanner] {
-        let broadcasts = switch.count_arp_broadcasts(scanner);
+        let broadcasts = router.switch.count_arp_broadcasts(scanner);
         assert!((1..=6 * CHECKERS.len()).contains(&broadcasts), "{broadcasts} broadcasts for {scanner}");
     }
 

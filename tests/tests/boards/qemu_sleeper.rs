@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use agent_embedded::provision::{MAX_IMAGE, Settings};
+use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
     dns::{self, RecordType},
@@ -44,7 +44,8 @@ fn finds(host: &Host, name: &str, count: usize) -> Result<()> {
     })
 }
 
-fn run() -> Result<()> {
+#[test]
+fn a_board_reports_and_sleeps() -> Result<()> {
     // If the firmware has to be built, this may need the internet, which the host does not have.
     SLEEPER.firmware();
     // The device sends to the gateways' usual port, so it has a network of its own.
@@ -58,10 +59,8 @@ fn run() -> Result<()> {
 
     let mut settings = Settings { node_name: NAME, ..Settings::default() };
     settings.keys.push(&KEY).map_err(|_| "one of four")?;
-    let mut page = [0; MAX_IMAGE];
-    let len = settings.encode(&mut page)?;
     let forward = Forward { address: Ipv4Addr::LOCALHOST, gossip: 8311, dns: 8611 };
-    let board = host.inside(|| Ok(Board::start_with_page(&SLEEPER, 1, Network::Forward(forward), &page[..len])))?;
+    let board = host.inside(|| Ok(Board::start_model(&SLEEPER, 1, Network::Forward(forward), &settings)))?;
     shows(&host, "passing", "door=shut")?;
     finds(&host, "door-1.node.consul", 1)?;
     finds(&host, "door.service.consul", 1)?;
@@ -73,9 +72,4 @@ fn run() -> Result<()> {
     board.set_door(false);
     shows(&host, "passing", "door=shut")?;
     finds(&host, "door.service.consul", 1)
-}
-
-#[test]
-fn a_board_reports_and_sleeps() {
-    run().unwrap();
 }

@@ -5,7 +5,7 @@ use std::{
     fs,
     io::{Read, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
-    path::PathBuf,
+    path::{self, PathBuf},
     process::{Child, Command, Stdio},
     sync::atomic::{AtomicU8, Ordering},
     thread,
@@ -15,12 +15,12 @@ use std::{
 use agent_embedded::{credentials::Credentials, provision::Settings};
 use agent_tests::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
+    cli::{Cli, output},
+    cluster::{Cluster, KEY, KEY_BYTES, SETTLE_TIMEOUT, Status},
     dns,
     http::list,
-    peers, ports,
+    ports,
     qemu::{Board, Forward, MPS2_AN386, Network},
-    scenario::{KEY, KEY_BYTES},
     serf::Serf,
     subject::Program,
     wait,
@@ -42,15 +42,10 @@ struct Authority {
 impl Authority {
     fn new() -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let consul = peers::program("consul")?;
-        for args in [
-            &["tls", "ca", "create"][..],
-            &["tls", "cert", "create", "-server", "-dc", "dc1"],
-            &["tls", "cert", "create", "-client", "-dc", "dc1"],
-        ] {
-            let output = Command::new(&consul).args(args).current_dir(&folder).output()?;
-            wait::check(output.status.success(), || format!("consul {args:?}: {output:?}"))?;
-        }
+        let consul = Cli::new(&path::absolute(Program::Consul.program()?)?, folder.path());
+        consul.run("tls ca create")?;
+        consul.run("tls cert create -server -dc dc1")?;
+        consul.run("tls cert create -client -dc dc1")?;
         Ok(Authority { folder })
     }
 
@@ -58,17 +53,25 @@ impl Authority {
         self.folder.path().join(name).display().to_string()
     }
 
+    /// The settings of a server that accepts only TLS with a certificate of this authority.
+    fn server_settings(&self) -> Value {
+        json!({
+            "verify_incoming": true, "verify_outgoing": true, "ca_file": self.path("consul-agent-ca.pem"),
+            "cert_file": self.path("dc1-server-consul-0.pem"), "key_file": self.path("dc1-server-consul-0-key.pem"),
+        })
+    }
+
     /// The credentials of a board, as `lictor device credentials` creates them. The board trusts this authority, and
     /// its own certificate is from `member`.
     fn credentials(&self, member: &Authority, time_server: u16) -> Result<Vec<u8>> {
         let out = self.path("credentials");
-        let output = Command::new(Program::Lictor.program()?)
+        let mut command = Command::new(Program::Lictor.program()?);
+        command
             .args(["device", "credentials", &format!("-ca-file={}", self.path("consul-agent-ca.pem"))])
             .arg(format!("-cert-file={}", member.path("dc1-client-consul-0.pem")))
             .arg(format!("-key-file={}", member.path("dc1-client-consul-0-key.pem")))
-            .args([format!("-time-server=127.0.0.1:{time_server}"), format!("-out={out}")])
-            .output()?;
-        wait::check(output.status.success(), || format!("device credentials: {output:?}"))?;
+            .args([format!("-time-server=127.0.0.1:{time_server}"), format!("-out={out}")]);
+        output(&mut command)?;
         Ok(fs::read(out)?)
     }
 }
@@ -94,55 +97,52 @@ pub fn today() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |span| span.as_secs())
 }
 
+/// Starts a board with credentials as `host` of `network`.
+fn start_board(network: &ports::Network, host: u8, mut settings: Settings<'_>, credentials: &Credentials<'_>) -> Board {
+    let forward = Forward::new(network, host);
+    settings.advertise = forward.advertise();
+    Board::start_secured(&MPS2_AN386, host, Network::Forward(forward), &settings, credentials)
+}
+
 /// There are one server and four boards. One board has the right credentials, and three must not trust the server.
-fn trusts_its_server_alone() -> Result<()> {
+#[test]
+fn a_board_trusts_its_server_alone() -> Result<()> {
     let (ours, other) = (Authority::new()?, Authority::new()?);
-    let network = ports::Network::free()?;
-    let settings = json!({
-        "encrypt": KEY, "verify_incoming": true, "verify_outgoing": true, "ca_file": ours.path("consul-agent-ca.pem"),
-        "cert_file": ours.path("dc1-server-consul-0.pem"), "key_file": ours.path("dc1-server-consul-0-key.pem"),
-    });
-    let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &settings)?;
-    server.ready()?;
-    let seed = server.gossip().to_string();
+    let cluster = Cluster::plain().program(Program::Consul).encrypted().settings(ours.server_settings()).start()?;
     let (now, far) = (time_server(today)?, time_server(|| FAR)?);
     let (right, stranger) = (ours.credentials(&ours, now)?, other.credentials(&ours, now)?);
     let (right, stranger) = (Credentials::decode(&right)?, Credentials::decode(&stranger)?);
-    let start = |number: u8, name: &str, credentials: &Credentials<'_>| {
-        let forward = Forward::new(&network, number);
-        let mut settings = Settings { node_name: name, advertise: forward.advertise(), ..Settings::default() };
-        settings.seeds.push(&seed).expect("one of four");
-        settings.keys.push(&KEY_BYTES).expect("one of four");
-        Board::start_secured(&MPS2_AN386, number, Network::Forward(forward), &settings, credentials)
+    let start = |name: &str, credentials: &Credentials<'_>| {
+        start_board(&cluster.network, cluster.next_host(), cluster.board_settings(name), credentials)
     };
-    let board = start(2, "secured", &right);
+    let board = start("secured", &right);
     board.wait_for("TLS with server.dc1.consul: certificate, name and dates are right", HANDSHAKE_TIMEOUT);
-    wait::until("the service", SETTLE_TIMEOUT, || server.shows_service("secured", "thermo"))?;
-    wait::until("the sensor's check", SETTLE_TIMEOUT, || server.shows_check("secured", "temperature", "passing"))?;
+    cluster.node("secured").wait_for_service("thermo")?;
+    cluster.node("secured").wait_for_check("temperature", "passing")?;
     // Its only connection also serves the key that it watches. This value is as long as a piece of an update.
     board.wait_for("key thermo/message is not there", HANDSHAKE_TIMEOUT);
-    server.http.put("/v1/kv/thermo/message", &"x".repeat(4096))?;
+    cluster.request("PUT", "/v1/kv/thermo/message", &"x".repeat(4096))?;
     board.wait_for("key thermo/message has 4096 bytes: xxx", HANDSHAKE_TIMEOUT);
     board.note_stack()?;
 
-    for (number, name, credentials, why) in [
-        (3, "stranger", stranger, "is not signed by our authority"),
-        (4, "elsewhere", Credentials { server_name: "server.dc2.consul", ..right }, "is for another name"),
-        (5, "late", Credentials { time_server: ([127, 0, 0, 1], far), ..right }, "has expired, or is not valid yet"),
+    for (name, credentials, why) in [
+        ("stranger", stranger, "is not signed by our authority"),
+        ("elsewhere", Credentials { server_name: "server.dc2.consul", ..right }, "is for another name"),
+        ("late", Credentials { time_server: ([127, 0, 0, 1], far), ..right }, "has expired, or is not valid yet"),
     ] {
-        let board = start(number, name, &credentials);
+        let board = start(name, &credentials);
         let line = board.wait_for("no RPC by TLS with", HANDSHAKE_TIMEOUT);
         // The first attempt may come before the board knows the time.
         let line = if line.contains("the time of day") { board.wait_for(why, HANDSHAKE_TIMEOUT) } else { line };
         wait::check(line.contains(why), || format!("{name}: {line}"))?;
         // The board is a member all the same, but its checks are not registered.
-        wait::until("its gossip", SETTLE_TIMEOUT, || server.sees(name, Status::Alive))?;
-        let services = server.http.get(&format!("/v1/health/checks/{name}"))?;
+        cluster.node(name).wait_for_status(Status::Alive)?;
+        let services = cluster.get(&format!("/v1/health/checks/{name}"))?;
         wait::check(list(&services).is_empty(), || format!("{name}: {services}"))?;
         board.note_stack()?;
     }
     // Handshakes compute for seconds. No board may have been suspected meanwhile.
-    let log = server.log();
+    let log = cluster.server().log();
     let missed =
         log.lines().find(|line| line.contains("Suspect secured") || line.contains("EventMemberFailed: secured"));
     wait::check(missed.is_none(), || format!("the server logged {missed:?}"))
@@ -150,43 +150,23 @@ fn trusts_its_server_alone() -> Result<()> {
 
 /// Lictor's own server refuses whatever has no certificate or no token. The board has a token with the rules of
 /// `device policy`.
-fn registers_where_everything_is_refused() -> Result<()> {
-    const MANAGEMENT: &str = "c5f2a2a0-5a52-4b0b-8b43-0f5f3c1d2e10";
-    let (authority, network) = (Authority::new()?, ports::Network::free()?);
-    let settings = json!({
-        "encrypt": KEY, "ca_file": authority.path("consul-agent-ca.pem"),
-        "cert_file": authority.path("dc1-server-consul-0.pem"), "key_file": authority.path("dc1-server-consul-0-key.pem"),
-        "verify_incoming": true, "verify_outgoing": true, "verify_server_hostname": true,
-        "acl": {
-            "enabled": true, "default_policy": "deny",
-            "tokens": {"initial_management": MANAGEMENT, "agent": MANAGEMENT, "default": MANAGEMENT},
-        },
-    });
-    let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings)?;
-    server.ready()?;
-    let rules = Command::new(Program::Lictor.program()?).args(["device", "policy", "guarded"]).output()?;
-    let rules = String::from_utf8(rules.stdout)?;
-    let make = |path: &str, body: Value| -> Result<Value> {
-        let answer = server.http.try_put(path, &body.to_string())?;
-        wait::check(answer.status == 200, || format!("{path}: {answer:?}"))?;
-        Ok(serde_json::from_str(&answer.body)?)
-    };
-    make("/v1/acl/policy", json!({"Name": "board", "Rules": rules}))?;
-    let token = make("/v1/acl/token", json!({"Policies": [{"Name": "board"}]}))?;
+#[test]
+fn a_board_registers_where_everything_else_is_refused() -> Result<()> {
+    let authority = Authority::new()?;
+    let mut settings = authority.server_settings();
+    settings["verify_server_hostname"] = true.into();
+    let cluster = Cluster::plain().encrypted().acls().settings(settings).start()?;
+    let rules = cluster.cli().outcome("device policy guarded")?.success()?.out;
+    let token = cluster.create_token("board", &rules)?;
 
     let credentials = authority.credentials(&authority, time_server(today)?)?;
-    let (forward, seed) = (Forward::new(&network, 2), server.gossip().to_string());
-    let mut settings = Settings { node_name: "guarded", advertise: forward.advertise(), ..Settings::default() };
-    settings.token = token["SecretID"].as_str().unwrap_or_default();
-    settings.seeds.push(&seed).expect("one of four");
-    settings.keys.push(&KEY_BYTES).expect("one of four");
-    let credentials = Credentials::decode(&credentials)?;
-    let board = Board::start_secured(&MPS2_AN386, 2, Network::Forward(forward), &settings, &credentials);
+    let settings = Settings { token: &token, ..cluster.board_settings("guarded") };
+    let board = start_board(&cluster.network, cluster.next_host(), settings, &Credentials::decode(&credentials)?);
     board.wait_for("TLS with server.dc1.consul: certificate, name and dates are right", HANDSHAKE_TIMEOUT);
-    wait::until("the service", SETTLE_TIMEOUT, || server.shows_service("guarded", "thermo"))?;
-    wait::until("the sensor's check", SETTLE_TIMEOUT, || server.shows_check("guarded", "temperature", "passing"))?;
+    cluster.node("guarded").wait_for_service("thermo")?;
+    cluster.node("guarded").wait_for_check("temperature", "passing")?;
     // TLS authenticates the server as the channel does, so the board obeys it.
-    make("/v1/operator/board/identify/guarded", json!({}))?;
+    cluster.put("/v1/operator/board/identify/guarded", &json!({}))?;
     board.wait_for("blinking for 30 s", SETTLE_TIMEOUT);
     Ok(())
 }
@@ -282,7 +262,8 @@ fn answers_meanwhile(door: SocketAddr, turn: &AtomicU8) -> Result<()> {
 }
 
 /// A member claims to be a server, and OpenSSL is at its port, so the board's first call arrives there.
-fn openssl_understands_it() -> Result<()> {
+#[test]
+fn a_board_speaks_with_openssl() -> Result<()> {
     let (authority, network) = (Authority::new()?, ports::Network::free()?);
     let port = network.ports.server.to_string();
     let behind = (network.address(1), network.ports.dns).into();
@@ -294,32 +275,16 @@ fn openssl_understands_it() -> Result<()> {
         member.call(&["tags", "-set", &format!("{name}={value}")])?;
     }
     let credentials = authority.credentials(&authority, time_server(today)?)?;
-    let credentials = Credentials::decode(&credentials)?;
-    let (forward, seed) = (Forward::new(&network, 2), member.gossip.to_string());
-    let mut settings = Settings { node_name: "opened", advertise: forward.advertise(), ..Settings::default() };
+    let seed = member.gossip.to_string();
+    let mut settings = Settings { node_name: "opened", ..Settings::default() };
     settings.seeds.push(&seed).expect("one of four");
     settings.keys.push(&KEY_BYTES).expect("one of four");
-    let board = Board::start_secured(&MPS2_AN386, 2, Network::Forward(forward), &settings, &credentials);
-    answers_meanwhile((forward.address, forward.dns).into(), &TURN)?;
+    let board = start_board(&network, 2, settings, &Credentials::decode(&credentials)?);
+    answers_meanwhile((network.address(2), network.ports.dns).into(), &TURN)?;
     board.wait_for("TLS with server.dc1.consul: certificate, name and dates are right", HANDSHAKE_TIMEOUT);
     wait::until("the board's call", SETTLE_TIMEOUT, || {
         let bytes = fs::read(&openssl.decrypted)?;
         let call = b"Catalog.";
         wait::check(bytes.windows(call.len()).any(|part| part == call), || format!("{bytes:02x?}"))
     })
-}
-
-#[test]
-fn a_board_trusts_its_server_alone() {
-    trusts_its_server_alone().unwrap();
-}
-
-#[test]
-fn a_board_registers_where_everything_else_is_refused() {
-    registers_where_everything_is_refused().unwrap();
-}
-
-#[test]
-fn a_board_speaks_with_openssl() {
-    openssl_understands_it().unwrap();
 }

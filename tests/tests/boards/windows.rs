@@ -12,16 +12,14 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
     thread,
-    time::Duration,
 };
 
 use agent_tests::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
+    cluster::{Cluster, KEY, Status},
     pages::{FIRST_SERVICE, Part, Step},
     ports,
     qemu::{Board, Forward, LM3S6965EVB, Network},
-    scenario::KEY,
     subject::Program,
     wait, xtask,
 };
@@ -31,10 +29,10 @@ use rustix::{
 };
 use serde_json::json;
 
+use crate::qemu_boot::START_TIMEOUT;
+
 /// The variable with the folder of wine's devices, such as `com3`.
 const DEVICES: &str = "LICTOR_WINE_DEVICES";
-/// A board starts within 50 ms. The limit is higher, because the machine may also be compiling.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Wine 8 lacks the library that Rust's standard library asks for random numbers.
 const RANDOM: &str = "#include <windows.h>
@@ -63,12 +61,6 @@ fn a_service_is_found() {
     let start = [("", Step::StartsInstead(FIRST_SERVICE.machines, "lictor agent -dev"))];
     let steps = [&start, &FIRST_SERVICE.steps[1..]].concat().leak();
     Part { steps, ..FIRST_SERVICE }.follow(&[FIRST_SERVICE]).unwrap();
-}
-
-#[test]
-#[ignore = "the test `the_program_for_windows_works` runs it"]
-fn a_board_gets_settings_and_joins() {
-    provision().unwrap();
 }
 
 /// Unpacks the program. Returns a script that starts it under wine.
@@ -103,14 +95,13 @@ fn install(folder: &Path) -> Result<PathBuf> {
     Ok(folder.join("lictor"))
 }
 
-fn provision() -> Result<()> {
-    let network = ports::Network::free()?;
+#[test]
+#[ignore = "the test `the_program_for_windows_works` runs it"]
+fn a_board_gets_settings_and_joins() -> Result<()> {
     // Wine adds the rights of the folder above, which real Windows does not.
     let folder = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()?;
     let data = folder.path().join("data");
-    let settings = json!({ "encrypt": KEY, "data_dir": data });
-    let mut agent = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings)?;
-    agent.ready()?;
+    let mut agent = Cluster::plain().encrypted().settings(json!({ "data_dir": data })).start_server()?;
     let others = fs::metadata(data)?.permissions().mode() & 0o007;
     wait::check(others == 0, || format!("other users have the rights {others:o} to the data folder"))?;
 
@@ -132,7 +123,7 @@ fn provision() -> Result<()> {
     // In emulation, the board ends QEMU to restart.
     board.wait_for_end(START_TIMEOUT);
     board.power_on();
-    wait::until("the board in the pool", SETTLE_TIMEOUT, || agent.sees("north", Status::Alive))?;
+    agent.node("north").wait_for_status(Status::Alive)?;
     agent.leave().map(drop)
 }
 
@@ -150,17 +141,14 @@ fn connect(link: &Path, board: &UnixStream) -> Result<File> {
     let _ = fs::remove_file(link);
     symlink(path, link)?;
     let near = File::from(near);
-    for (mut from, mut to) in [
-        (
-            Box::new(near.try_clone()?) as Box<dyn io::Read + Send>,
-            Box::new(board.try_clone()?) as Box<dyn io::Write + Send>,
-        ),
-        (Box::new(board.try_clone()?), Box::new(near)),
-    ] {
-        // It ends with the board or the terminal.
-        thread::spawn(move || io::copy(&mut from, &mut to));
-    }
+    relay(near.try_clone()?, board.try_clone()?);
+    relay(board.try_clone()?, near);
     Ok(far)
+}
+
+/// Copies in a thread, which ends with the board or the terminal.
+fn relay(mut from: impl io::Read + Send + 'static, mut to: impl io::Write + Send + 'static) {
+    thread::spawn(move || io::copy(&mut from, &mut to));
 }
 
 fn succeeds(command: &mut Command) -> Result<()> {
