@@ -19,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use serde_json::{Value, json};
 use smoltcp::{
     phy::{Device as _, Medium, RxToken as _, TunTapInterface, TxToken as _},
     time::Instant,
@@ -26,15 +27,23 @@ use smoltcp::{
 
 use crate::{
     Result,
-    c_device::run,
+    cli::output,
+    cluster::{Builder, Cluster},
     ether::{Conditions, Port, Switch},
     hosts,
+    http::text,
+    qemu::{Board, Model, Network},
+    subject::Program,
 };
 
 /// The router's address in the LAN, whose prefix has 24 bits.
-pub const GATEWAY: Ipv4Addr = private(254);
+const GATEWAY: Ipv4Addr = private(254);
 /// The router's public address.
 pub const SOURCE: Ipv4Addr = public(200);
+/// The servers' port for boards, as in the manual. The datacenter is a namespace of its own, so it is free.
+pub const BOARD_PORT: u16 = 8304;
+/// For a heartbeat deadline, for several failed connections on a bad link, and for emulators on a busy machine.
+pub const TIMEOUT: Duration = Duration::from_secs(300);
 /// Longest time that a frame waits for a TAP device.
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
@@ -48,6 +57,33 @@ pub const fn public(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(198, 51, 100, host)
 }
 
+/// Runs `test` in the datacenter of a new [`Nat`]. Nothing can be downloaded there, so firmware must be built before.
+pub fn in_datacenter(test: impl FnOnce(&Nat) -> Result<()> + Send) -> Result<()> {
+    Program::Lictor.program()?;
+    let nat = Nat::new(1)?;
+    nat.datacenter.inside(|| test(&nat))
+}
+
+/// A secure cluster that tells its boards to call the [`BOARD_PORT`] of the first `count` [`public`] addresses.
+pub fn cluster_with_addresses<'a>(count: u8) -> Builder<'a> {
+    let addresses: Vec<String> = (1..=count).map(|host| format!("{}:{BOARD_PORT}", public(host))).collect();
+    let settings = json!({"lictor": {"board_port": BOARD_PORT, "board_addresses": addresses}});
+    Cluster::secure().settings(settings).timeout(TIMEOUT)
+}
+
+/// Returns the image of a remote board that is `host` in its LAN. `settings` have at least its name.
+pub fn provision(cluster: &Cluster, host: u8, mut settings: Value, flags: &[&str]) -> Result<Vec<u8>> {
+    settings["network"] = json!({"address": format!("{}/24", private(host)), "gateway": GATEWAY});
+    let file = format!("{}.json", text(&settings, "name"));
+    fs::write(cluster.path(&file), settings.to_string())?;
+    cluster.provision(&file, &[&["-remote", "-heartbeat=10s"], flags].concat())
+}
+
+/// Starts board `number` in a LAN.
+pub fn start_board(lan: &Switch, model: &'static Model, number: u8, image: &[u8]) -> Result<Board> {
+    Ok(Board::start_with_page(model, number, Network::Cable(lan.plug()?.1), image))
+}
+
 /// A network namespace. It lasts while this value or a process in it does.
 pub struct Namespace(Arc<File>);
 
@@ -59,15 +95,12 @@ impl Namespace {
     }
 
     /// Runs `work` here. Its threads and processes stay here.
-    ///
-    /// # Errors
-    /// The namespace cannot be entered, or `work` fails.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         hosts::inside(&self.0, work)
     }
 
     fn shell(&self, script: &str) -> Result<String> {
-        self.inside(|| run(Command::new("sh").args(["-ec", script])))
+        self.inside(|| output(Command::new("sh").args(["-ec", script])))
     }
 
     /// Sets one of this namespace's kernel parameters below `net`.
@@ -136,9 +169,6 @@ pub struct Branch {
 
 impl Branch {
     /// Drops all that passes its router, or no longer.
-    ///
-    /// # Errors
-    /// A command fails.
     pub fn set_cut(&self, is_cut: bool) -> Result<()> {
         let cut = "nft 'table ip outage { chain uplink { type filter hook forward priority 0; policy drop; }; }'";
         self.router.shell(if is_cut { cut } else { "nft delete table ip outage" }).map(drop)
@@ -167,9 +197,6 @@ impl Nat {
     }
 
     /// Forwards the TCP ports of a [`public`] address to a loopback address in the datacenter.
-    ///
-    /// # Errors
-    /// A command fails.
     pub fn forward(&self, from: Ipv4Addr, to: IpAddr) -> Result<()> {
         self.router.shell(&format!("ip neighbour add {from} lladdr {} dev wan", mac(public(254))))?;
         self.datacenter
@@ -178,9 +205,6 @@ impl Nat {
     }
 
     /// Adds a router with the public address `source`. It reaches `server`, which must be [forwarded](Nat::forward).
-    ///
-    /// # Errors
-    /// As [`Nat::new`].
     pub fn branch(&self, source: Ipv4Addr, server: Ipv4Addr) -> Result<Branch> {
         let router = Namespace::new()?;
         let lan = Switch::new(0);
@@ -193,9 +217,6 @@ impl Nat {
     }
 
     /// Adds a Linux machine to the LAN.
-    ///
-    /// # Errors
-    /// As [`Nat::new`].
     pub fn machine(&self, address: Ipv4Addr) -> Result<Namespace> {
         let machine = Namespace::new()?;
         machine.plug("lan", address, &self.lan)?;
@@ -204,18 +225,12 @@ impl Nat {
     }
 
     /// Drops all that boards send, except to this TCP port.
-    ///
-    /// # Errors
-    /// A command fails.
     pub fn allow_only(&self, port: u16) -> Result<()> {
         let rule = "nft add rule router firewall iifname lan";
         self.router.shell(&format!("{rule} tcp dport {port} accept; {rule} drop")).map(drop)
     }
 
     /// Forgets each mapping that is idle for this long after its next packet.
-    ///
-    /// # Errors
-    /// The system's error.
     pub fn forget_after(&self, idle: Duration) -> Result<()> {
         self.router.set("netfilter/nf_conntrack_tcp_timeout_established", idle.as_secs())
     }
@@ -226,9 +241,6 @@ impl Nat {
     }
 
     /// The number of mappings that the router has made so far, for any protocol.
-    ///
-    /// # Errors
-    /// A command fails.
     pub fn mappings(&self) -> Result<u64> {
         let listed = self.router.shell("nft list counter router connections")?;
         Ok(listed.split_whitespace().skip_while(|word| *word != "packets").nth(1).ok_or("no counter")?.parse()?)

@@ -1,26 +1,20 @@
 //! Two customers whose boards have the same private addresses, each behind a NAT router.
 
-use std::{collections::BTreeSet, fs, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use agent_tests::{
     Result,
-    cluster::Cluster,
-    cluster::SETTLE_TIMEOUT,
+    cluster::{Cluster, SETTLE_TIMEOUT},
     dns::{self, Record, RecordType},
     ether::Switch,
     http::{list, text},
-    nat::{GATEWAY, Nat, private, public},
-    qemu::{Board, MPS2_AN386, Network, WITH_DOOR},
+    nat::{self, Nat, TIMEOUT, public},
+    qemu::{Board, MPS2_AN386, WITH_DOOR},
     receiver::Receiver,
-    subject::Program,
     wait,
 };
 use serde_json::{Value, json};
 
-/// For a heartbeat deadline, and for emulators on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(300);
-/// The datacenter is a namespace of its own, so the port is free.
-const BOARD_PORT: u16 = 8304;
 /// The boards of each site, with their host numbers. The first one is its MQTT broker.
 const BOARDS: [(&str, u8); 3] = [("hub", 10), ("oven", 11), ("pump", 12)];
 
@@ -28,17 +22,14 @@ const BOARDS: [(&str, u8); 3] = [("hub", 10), ("oven", 11), ("pump", 12)];
 fn start(cluster: &Cluster, lan: &Switch, site: &str, port: u16, first_number: u8) -> Result<Vec<Board>> {
     let mut boards = Vec::new();
     for ((name, host), number) in BOARDS.into_iter().zip(first_number..) {
-        let network = json!({"address": format!("{}/24", private(host)), "gateway": GATEWAY});
         // Only the first firmware takes services from its settings, and only the second one has the command `find`.
         let (model, services) = match name {
             "hub" => (&MPS2_AN386, json!([{"name": "mqtt", "port": port}])),
             _ => (&WITH_DOOR, json!([])),
         };
-        let file = format!("{site}-{name}.json");
-        let settings = json!({"name": format!("{site}-{name}"), "network": network, "services": services});
-        fs::write(cluster.path(&file), settings.to_string())?;
-        let image = cluster.provision(&file, &["-remote", "-heartbeat=10s", &format!("-site={site}")])?;
-        boards.push(Board::start_with_page(model, number, Network::Cable(lan.plug()?.1), &image));
+        let settings = json!({"name": format!("{site}-{name}"), "services": services});
+        let image = nat::provision(cluster, host, settings, &[&format!("-site={site}")])?;
+        boards.push(nat::start_board(lan, model, number, &image)?);
     }
     Ok(boards)
 }
@@ -63,12 +54,7 @@ fn alerts(receiver: &Receiver) -> Vec<(String, Value)> {
 }
 
 fn run(nat: &Nat) -> Result<()> {
-    let receiver = Receiver::start()?;
-    let settings = json!({"lictor": {
-        "board_port": BOARD_PORT, "board_addresses": [format!("{}:{BOARD_PORT}", public(1))],
-        "notify": {"url": receiver.url("/"), "after": "2s"},
-    }});
-    let mut cluster = Cluster::secure().settings(settings).start()?;
+    let cluster = nat::cluster_with_addresses(1).alerts("2s").start()?;
     nat.forward(public(1), cluster.network.address(1))?;
     let branch = nat.branch(public(201), public(1))?;
     let acme = start(&cluster, &nat.lan, "acme", 1883, 10)?;
@@ -80,7 +66,7 @@ fn run(nat: &Nat) -> Result<()> {
     wait::until("all boards", TIMEOUT, || {
         has_healthy("thermo", 6)?;
         has_healthy("mqtt", 2)?;
-        cluster.manage(&["status", "-check"])
+        cluster.manage("status -check")
     })?;
     for (site, port) in [("acme", 1883), ("rival", 8883)] {
         let answer = dns::ask(cluster.servers[0].dns(), &format!("mqtt.service.{site}.site.consul"), RecordType::Srv)?;
@@ -89,28 +75,28 @@ fn run(nat: &Nat) -> Result<()> {
     for (board, port) in [(&acme[1], 1883), (&rival[1], 8883)] {
         assert_eq!(found_by(board), [format!("at 192.168.1.10:{port}, stale: false")].into());
     }
-    let before = alerts(&receiver).len();
+    let before = alerts(&cluster.receiver).len();
 
     branch.set_cut(true)?;
     wait::until("three failed boards", TIMEOUT, || has_healthy("thermo", 3))?;
-    let status: Value = serde_json::from_str(&cluster.manage(&["status", "-format=json"])?)?;
+    let status = cluster.manager().json("status -format=json")?;
     let [problem] = list(&status["Overview"]["Problems"]) else {
         return Err(format!("not one problem: {status}").into());
     };
     assert_eq!(problem["Nodes"], json!(["rival-hub", "rival-oven", "rival-pump"]));
-    cluster.manage(&["status", "-check", "-site=acme"])?;
+    cluster.manage("status -check -site=acme")?;
     // Boards that have been cut off for long retry seldom, so they return one by one.
     wait::holds("one alert", Duration::from_secs(30), || {
-        let all = alerts(&receiver);
+        let all = alerts(&cluster.receiver);
         wait::check(all.len() <= before + 1, || format!("{all:?}"))
     })?;
 
     branch.set_cut(false)?;
     wait::until("their return", TIMEOUT, || {
-        cluster.manage(&["status", "-check"])?;
-        wait::check(alerts(&receiver).len() >= before + 2, String::new)
+        cluster.manage("status -check")?;
+        wait::check(alerts(&cluster.receiver).len() >= before + 2, String::new)
     })?;
-    let all = alerts(&receiver).split_off(before);
+    let all = alerts(&cluster.receiver).split_off(before);
     let shown = |(status, alert): &(String, Value)| [status, text(alert, "site"), text(alert, "node")].join("/");
     assert_eq!(all.iter().map(shown).collect::<Vec<_>>(), ["firing/rival/", "resolved/rival/"]);
     assert!(text(&all[0].1, "output").ends_with("rival-hub, rival-oven, rival-pump"), "{all:?}");
@@ -118,11 +104,8 @@ fn run(nat: &Nat) -> Result<()> {
 }
 
 #[test]
-fn each_finds_its_own_service_and_a_lost_uplink_is_one_alert() {
-    // Nothing can be downloaded in the datacenter.
-    Program::Lictor.program().unwrap();
+fn each_finds_its_own_service_and_a_lost_uplink_is_one_alert() -> Result<()> {
     MPS2_AN386.firmware();
     WITH_DOOR.firmware();
-    let nat = Nat::new(1).unwrap();
-    nat.datacenter.inside(|| run(&nat)).unwrap();
+    nat::in_datacenter(run)
 }
