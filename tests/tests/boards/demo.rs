@@ -11,6 +11,7 @@ use std::{
 
 use agent_tests::{
     Result,
+    cli::output,
     pages::{blocks, has_lines},
     peers::root,
     qemu, wait,
@@ -51,9 +52,7 @@ impl Drop for RunningDemo {
 }
 
 fn run_in_shell(line: &str) -> Result<String> {
-    let output = Command::new("sh").args(["-c", line]).output()?;
-    wait::check(output.status.success(), || format!("{line}: {output:?}"))?;
-    Ok(String::from_utf8(output.stdout)?)
+    output(Command::new("sh").args(["-c", line]))
 }
 
 #[test]
@@ -61,10 +60,7 @@ fn the_demo_prints_what_the_readme_shows() {
     let _turn = ONE_DEMO.lock();
     let page = fs::read_to_string(root().join("README.md")).unwrap();
     let shown = blocks(&page).into_iter().find(|block| block.text.starts_with("==>")).unwrap().text;
-    let demo = Command::new(PROGRAM).arg("--once").output().unwrap();
-    let printed = String::from_utf8_lossy(&demo.stdout);
-    assert!(demo.status.success(), "{printed}{}", String::from_utf8_lossy(&demo.stderr));
-    has_lines(&printed, &shown).unwrap();
+    has_lines(&output(Command::new(PROGRAM).arg("--once")).unwrap(), &shown).unwrap();
 }
 
 #[test]

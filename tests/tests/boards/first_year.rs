@@ -9,7 +9,6 @@ mod router;
 
 use std::{
     path::Path,
-    process::{Command, Stdio},
     time::{Duration, Instant, SystemTime},
 };
 
@@ -240,12 +239,4 @@ fn upgrade(home: &mut Household) -> Result<()> {
     has_lines(&printed, "red\nlamp has joined…\nlictor-000001-….snap\nlictor-000002-….files.tar.gz\nNo check fails.")?;
     home.pi.run("sudo lictor setup")?;
     home.recovers()
-}
-
-/// Runs a command on this machine. It must succeed.
-fn output(command: &mut Command) -> Result<String> {
-    let output = command.stdin(Stdio::null()).output()?;
-    let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-    wait::check(output.status.success(), || format!("{command:?}: {out}{err}"))?;
-    Ok(out)
 }

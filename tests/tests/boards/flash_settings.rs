@@ -2,15 +2,17 @@
 
 use std::{fs, process::Command};
 
-use agent_embedded::provision::{MAX_IMAGE, Settings};
+use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
-    c_device::run,
+    cli::{Outcome, has, is_refused, output},
     cluster::Cluster,
     sdk::{self, Partition},
     subject::Program,
 };
 use tempfile::TempDir;
+
+use crate::qemu_boot::page;
 
 /// A board with a project, and the file `page` with settings for it.
 struct Board {
@@ -22,9 +24,7 @@ struct Board {
 impl Board {
     fn new(flash: Vec<u8>) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let mut page = vec![0; MAX_IMAGE];
-        let len = Settings { node_name: "kitchen", ..Settings::default() }.encode(&mut page)?;
-        page.truncate(len);
+        let page = page(&Settings { node_name: "kitchen", ..Settings::default() });
         fs::write(folder.path().join("page"), &page)?;
         fs::write(folder.path().join("flash"), &flash)?;
         Ok(Board { folder, flash, page })
@@ -34,7 +34,7 @@ impl Board {
         let mut command = Command::new(Program::Lictor.program()?);
         command.arg("device").args(words.split(' ')).current_dir(self.folder.path()).env("TMPDIR", self.folder.path());
         sdk::use_flash_tools(&mut command, self.folder.path())?;
-        run(&mut command)
+        output(&mut command)
     }
 
     /// Checks that only the sector at `offset` changes, and that no copy of the flash is left.
@@ -48,8 +48,7 @@ impl Board {
     }
 
     fn refuses(&self, flags: &str, reason: &str) -> Result<()> {
-        let error = self.device(&format!("flash -settings=page {flags}")).expect_err(flags).to_string();
-        assert!(error.contains(reason), "{error}");
+        is_refused(self.device(&format!("flash -settings=page {flags}")), reason)?;
         assert!(!self.folder.path().join("in-boot-loader").exists(), "{flags}");
         assert!(fs::read(self.folder.path().join("flash"))? == self.flash, "{flags}");
         Ok(())
@@ -58,7 +57,7 @@ impl Board {
     /// Writes an ELF file with these symbols.
     fn compile(&self, name: &str, symbols: &str) -> Result<()> {
         fs::write(self.folder.path().join("main.c"), format!("int {symbols};"))?;
-        run(Command::new("cc").args(["-c", "main.c", "-o", name]).current_dir(self.folder.path())).map(drop)
+        output(Command::new("cc").args(["-c", "main.c", "-o", name]).current_dir(self.folder.path())).map(drop)
     }
 }
 
@@ -182,14 +181,10 @@ fn a_uf2_file_only_has_the_last_sector() -> Result<()> {
 fn setup_refuses_the_drive_of_a_pico_2() -> Result<()> {
     let cluster = Cluster::secure().start()?;
     fs::create_dir(cluster.path("drive"))?;
-    fs::write(
-        cluster.path("drive/INFO_UF2.TXT"),
-        "UF2 Bootloader v1.0\nModel: Raspberry Pi RP2350\nBoard-ID: RP2350\n",
-    )?;
-    let setup =
-        ["device", "setup", "-cluster=cluster", "-chip=rp2040", "-address=0x101ff000", "-port=drive", "kitchen"];
-    let error = cluster.run(&setup).unwrap_err().to_string();
-    assert!(error.contains(r#"names the board "RP2350""#), "{error}");
+    let info = "UF2 Bootloader v1.0\nModel: Raspberry Pi RP2350\nBoard-ID: RP2350\n";
+    fs::write(cluster.path("drive/INFO_UF2.TXT"), info)?;
+    let setup = cluster.run("device setup -cluster=cluster -chip=rp2040 -address=0x101ff000 -port=drive kitchen");
+    is_refused(setup, r#"names the board "RP2350""#)?;
     assert!(!cluster.path("drive/lictor.uf2").exists());
     Ok(())
 }
@@ -210,8 +205,7 @@ fn firmware_in_c_is_refused_with_the_true_reason() -> Result<()> {
         ("-chip=esp32c3 -board=thermo thermo.bin", "uses the library for C"),
         ("-chip=esp32c3 -board=plain .", "was built with ESP-IDF"),
     ] {
-        let error = board.device(&format!("sign -release=1 -key=release.key -out=1.update {words}")).unwrap_err();
-        assert!(error.to_string().contains(reason), "{error}");
+        is_refused(board.device(&format!("sign -release=1 -key=release.key -out=1.update {words}")), reason)?;
     }
     Ok(())
 }
@@ -227,19 +221,15 @@ fn a_picos_settings_must_fit_the_network_of_its_firmware() -> Result<()> {
         ("_lictor_ethernet", Some("home"), "-DPICO_BOARD=pico_w", "this firmware uses Ethernet"),
     ] {
         board.compile("thermo.elf", &format!("_settings_start, {symbol}"))?;
-        let mut setup = cluster.command(&["device", "setup", "-chip=rp2040", "-firmware=thermo.elf", "-port=."]);
+        let mut setup = cluster.command("device setup -chip=rp2040 -firmware=thermo.elf -port=.");
         setup.arg("-cluster").arg(cluster.path("cluster")).args(wifi.map(|name| format!("-wifi={name}")));
-        let said = run(setup.arg("kitchen").current_dir(drive)).unwrap_err().to_string();
-        assert!(said.contains(error), "{said}");
+        is_refused(output(setup.arg("kitchen").current_dir(drive)), error)?;
 
         let mut settings = Settings::default();
         settings.wifi.name = wifi.unwrap_or_default();
-        let mut page = [0; MAX_IMAGE];
-        let len = settings.encode(&mut page)?;
-        fs::write(drive.join("page"), &page[..len])?;
-        let mut flash = cluster.command(&["device", "flash", "-print", "-chip=rp2040", "-settings=page", "thermo.elf"]);
-        let output = flash.current_dir(drive).output()?;
-        assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(warning), "{output:?}");
+        fs::write(drive.join("page"), page(&settings))?;
+        let mut flash = cluster.command("device flash -print -chip=rp2040 -settings=page thermo.elf");
+        has(&Outcome::of(flash.current_dir(drive))?.success()?.err, warning)?;
     }
     Ok(())
 }

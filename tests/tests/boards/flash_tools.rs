@@ -13,6 +13,7 @@ use std::{
 
 use agent_tests::{
     Result,
+    cli::has,
     cluster::Cluster,
     hardware::{Bench as _, RealBoard},
     peers::root,
@@ -65,10 +66,7 @@ fn run_in_terminal(kind: &str, wifi: Option<&str>) -> Result<()> {
     let mut play_user = || -> Result<()> {
         let password = wifi.map(|_| ("Password", "correct horse\r"));
         for (prompt, keys) in password.into_iter().chain([("Press Enter", "\r"), ("PULL THE PLUG", "\x03")]) {
-            wait::until(prompt, TIMEOUT, || {
-                let text = fs::read_to_string(&screen)?;
-                wait::check(text.contains(prompt), || text.clone())
-            })?;
+            wait::until(prompt, TIMEOUT, || has(&fs::read_to_string(&screen)?, prompt))?;
             keyboard.write_all(keys.as_bytes())?;
         }
         wait::until("Ctrl-C to end the tool", TIMEOUT, || Ok(File::open(state.path().join("port"))?.try_lock()?))

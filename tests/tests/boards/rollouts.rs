@@ -6,8 +6,7 @@ use std::{collections::BTreeMap, fs, time::Duration};
 
 use agent_embedded::update::{Order, SettingsOrder};
 use agent_tests::{
-    cluster::Cluster,
-    cluster::SETTLE_TIMEOUT,
+    cluster::{Cluster, SETTLE_TIMEOUT},
     http::{list, text},
     process::Process,
     releases::Owner,
@@ -51,10 +50,10 @@ struct Fleet {
 impl Fleet {
     fn start() -> Self {
         let cluster = Cluster::secure().start().unwrap();
-        let board = |(name, host, site)| (name, Board { host, site, release: 1, ..Board::default() });
-        let boards = [("b1", 2, "shop"), ("b2", 3, "lab"), ("b3", 4, "shop")].map(board).into();
-        let mut fleet = Fleet { boards, token: String::new(), owner: Owner::new().unwrap(), cluster };
-        fleet.use_rules("operator", RULES);
+        let board = |(name, site)| (name, Board { host: cluster.next_host(), site, release: 1, ..Board::default() });
+        let boards = [("b1", "shop"), ("b2", "lab"), ("b3", "shop")].map(board).into();
+        let token = cluster.create_token("operator", RULES).unwrap();
+        let mut fleet = Fleet { boards, token, owner: Owner::new().unwrap(), cluster };
         ["b1", "b2", "b3"].into_iter().for_each(|name| fleet.switch(name, true));
         fleet
     }
@@ -66,20 +65,14 @@ impl Fleet {
             let key = fs::read_to_string(self.cluster.path("cluster/gossip-key")).unwrap();
             let tags = ["role=node", "dc=dc1"];
             let member = Serf::start_as(name.into(), &tags, network, board.host, "serf", Some(key.trim())).unwrap();
-            member.call(&["join", &format!("{}:{}", network.address(1), network.ports.serf_lan)]).unwrap();
+            member.call(&["join", &self.cluster.server().gossip().to_string()]).unwrap();
             board.member = Some(member);
         } else {
             board.member.take().unwrap().kill().unwrap();
         }
         let status = if is_on { "passing" } else { "critical" };
-        wait::until("its health", SETTLE_TIMEOUT, || self.cluster.shows_check(name, "serfHealth", status)).unwrap();
+        self.cluster.node(name).wait_for_check("serfHealth", status).unwrap();
         self.play();
-    }
-
-    fn use_rules(&mut self, name: &str, rules: &str) {
-        self.cluster.request("PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}).to_string()).unwrap();
-        let token = self.cluster.request("PUT", "/v1/acl/token", &json!({"Policies": [{"Name": name}]}).to_string());
-        self.token = text(&token.unwrap(), "SecretID").to_owned();
     }
 
     /// Signs three bytes as firmware, and returns the path of the release.
@@ -88,30 +81,10 @@ impl Fleet {
         fs::create_dir_all(&folder).unwrap();
         for (name, address) in [("default.elf", 0x1000_4000), ("default.second.elf", 0x100F_F000)] {
             // The header of an ELF file for Arm, and that of its one segment.
-            let words: [u32; 21] = [
-                0x464c_457f,
-                0x01_0101,
-                0,
-                0,
-                0x28_0002,
-                1,
-                0,
-                52,
-                0,
-                0,
-                0x20_0034,
-                1,
-                0,
-                1,
-                84,
-                address,
-                address,
-                3,
-                3,
-                4,
-                4,
-            ];
-            fs::write(folder.join(name), [words.map(u32::to_le_bytes).as_flattened(), content].concat()).unwrap();
+            let header: [u32; 13] = [0x464c_457f, 0x01_0101, 0, 0, 0x28_0002, 1, 0, 52, 0, 0, 0x20_0034, 1, 0];
+            let segment: [u32; 8] = [1, 84, address, address, 3, 3, 4, 4];
+            let headers: Vec<u8> = header.into_iter().chain(segment).flat_map(u32::to_le_bytes).collect();
+            fs::write(folder.join(name), [headers.as_slice(), content].concat()).unwrap();
         }
         self.owner.sign(board, number, &folder).unwrap().display().to_string()
     }
@@ -153,18 +126,16 @@ impl Fleet {
                               "settings_format": "7"});
             let mut node = json!({"Node": name, "Address": self.cluster.network.address(board.host), "NodeMeta": meta});
             if board.is_harmed && !board.update.is_empty() {
-                let service = json!({"Node": name, "ServiceID": "thermo"}).to_string();
-                self.cluster.request("PUT", "/v1/catalog/deregister", &service).unwrap();
+                self.cluster.put("/v1/catalog/deregister", &json!({"Node": name, "ServiceID": "thermo"})).unwrap();
             } else {
                 node["Service"] = json!({"Service": "thermo"});
             }
-            self.cluster.request("PUT", "/v1/catalog/register", &node.to_string()).unwrap();
+            self.cluster.put("/v1/catalog/register", &node).unwrap();
         }
     }
 
     fn spawn(&self, line: &str) -> Process {
-        let mut command = self.cluster.command(&line.split(' ').collect::<Vec<_>>());
-        command.env("CONSUL_HTTP_TOKEN", &self.token);
+        let command = self.cluster.cli().with_token(&self.token).command(line);
         let log = tempfile::NamedTempFile::new_in(self.cluster.path("")).unwrap().keep().unwrap().1;
         Process::start(line, command, &log).unwrap()
     }
@@ -246,7 +217,8 @@ fn nothing_is_sent_that_cannot_be_judged() {
         ("firmware", "needs write access to lictor/firmware/"),
         ("updates", "needs write access to lictor/updates/"),
     ] {
-        fleet.use_rules(name, &RULES.lines().filter(|rule| !rule.contains(name)).collect::<Vec<_>>().join("\n"));
+        let rules: Vec<_> = RULES.lines().filter(|rule| !rule.contains(name)).collect();
+        fleet.token = fleet.cluster.create_token(name, &rules.join("\n")).unwrap();
         fleet.run(&format!("device update {file}"), 1, &[why]);
     }
     assert_eq!(fleet.keys(), before);
@@ -295,13 +267,9 @@ fn a_selection_does_not_hide_a_board_that_the_release_has_harmed() {
 fn the_boards_of_a_table_get_their_settings_under_the_same_lock() {
     let mut fleet = Fleet::start();
     fs::write(fleet.cluster.path("boards.csv"), "Name;Seeds\r\nb1;10.0.0.1\r\nb3;10.0.0.1\r\n").unwrap();
-    fs::write(fleet.cluster.path("gossip"), fleet.cluster.run(&["keygen"]).unwrap()).unwrap();
-    let public = BASE64_STANDARD.encode(fleet.owner.keys[0]);
-    fleet.run(
-        &format!("device provision -encrypt-file=gossip -update-key={public} -each=boards.csv -out=boards"),
-        0,
-        &[],
-    );
+    fs::write(fleet.cluster.path("gossip"), fleet.cluster.run("keygen").unwrap()).unwrap();
+    let key_flag = fleet.owner.key_flag();
+    fleet.run(&format!("device provision -encrypt-file=gossip {key_flag} -each=boards.csv -out=boards"), 0, &[]);
     let configure = format!("device configure -watch=0s -key={} -encrypt-file=gossip", fleet.owner.key().display());
     fleet.run(&format!("{configure} boards"), 1, &["pass its table with -each"]);
     fleet.run(&format!("{configure} -dry-run -each=boards.csv boards"), 0, &["Group 1: b1\nGroup 2: b3"]);
@@ -316,9 +284,6 @@ fn the_boards_of_a_table_get_their_settings_under_the_same_lock() {
     update.signal(Signal::INT).unwrap();
     fleet.ends(waiting, 0, &["All boards have the new settings: 2 of 2"]);
     assert_eq!(fleet.boards.values().map(|board| board.settings.len()).collect::<Vec<_>>(), [1, 0, 1]);
-    assert_eq!(
-        fleet.keys().keys().find(|key| key.starts_with("lictor/updates/")),
-        None,
-        "settings do not stay in the store"
-    );
+    let order = fleet.keys().into_keys().find(|key| key.starts_with("lictor/updates/"));
+    assert_eq!(order, None, "settings do not stay in the store");
 }

@@ -5,8 +5,8 @@ use std::{net::TcpListener, time::Duration};
 use agent_tests::{
     Result,
     browser::Browser,
-    cluster::Cluster,
-    cluster::Status,
+    cli::is_refused,
+    cluster::{Cluster, Status},
     http::{list, text},
     qemu::{Board, MPS2_AN386},
     receiver::Receiver,
@@ -33,28 +33,22 @@ const ACTIONS: [&str; 6] = [
 struct Site {
     browser: Browser,
     board: Board,
-    receiver: Receiver,
     cluster: Cluster,
     on_call: String,
 }
 
 impl Site {
     fn start() -> Result<Self> {
-        let receiver = Receiver::start()?;
         // An emulated board may answer late if the machine is busy.
         let gossip = json!({"probe_interval": "2s", "probe_timeout": "1s"});
-        let notify = json!({"url": receiver.url(SECRET_TOPIC), "after": "1s"});
-        let mut cluster = Cluster::secure()
-            .servers(3)
-            .settings(json!({"gossip_lan": gossip, "lictor": {"notify": notify}}))
-            .start()?;
+        let cluster = Cluster::secure().servers(3).settings(json!({"gossip_lan": gossip})).timeout(TIMEOUT).start()?;
+        cluster.set_notify(&json!({"url": cluster.receiver.url(SECRET_TOPIC), "after": "1s"}))?;
         let board = cluster.add_board(&MPS2_AN386, "oven")?;
-        let token: Value = serde_json::from_str(&cluster.manage(&["acl", "on-call", "-format=json", "alice"])?)?;
-        let site =
-            Site { browser: Browser::start()?, board, receiver, cluster, on_call: text(&token, "SecretID").into() };
-        wait::until("the board", TIMEOUT, || site.cluster.shows_check("oven", "temperature", "passing"))?;
-        site.browser.resize(390, 844)?;
-        Ok(site)
+        let on_call = text(&cluster.manager().json("acl on-call -format=json alice")?, "SecretID").to_owned();
+        let browser = Browser::start()?;
+        cluster.node("oven").wait_for_check("temperature", "passing")?;
+        browser.resize(390, 844)?;
+        Ok(Site { browser, board, cluster, on_call })
     }
 
     fn open(&self, page: &str) -> Result<()> {
@@ -62,7 +56,7 @@ impl Site {
     }
 
     fn start_of_board(&self) -> Result<String> {
-        Ok(text(&self.cluster.get("/v1/catalog/node/oven")?["Node"]["Meta"], "lictor-start").to_owned())
+        self.cluster.node("oven").meta("lictor-start")
     }
 
     /// Waits for the result of an action, and checks it.
@@ -72,6 +66,12 @@ impl Site {
             self.browser.run(script)?.as_str().map(str::to_owned).ok_or_else(|| "there is none".into())
         })?;
         wait::check(found.contains(&format!("is-{level}")) && found.contains(words), || found)
+    }
+
+    /// Saves the form of a watched address, and checks the result.
+    fn saves(&self, level: &str, words: &str) -> Result<()> {
+        self.browser.click("Save and try")?;
+        self.ends(level, words)
     }
 
     /// Checks that a button is disabled, and says why when it is pressed.
@@ -93,7 +93,7 @@ impl Site {
                 |name: &str| list(&health["Servers"]).iter().any(|it| it["Name"] == name && it["Leader"] == true);
             let leader = self.cluster.servers.iter().position(|server| leads(&server.name)).ok_or("no leader")?;
             if leader == 0 {
-                self.cluster.manage(&["operator", "raft", "transfer-leader"])?;
+                self.cluster.manage("operator raft transfer-leader")?;
                 return Err("the first server has led".into());
             }
             Ok(leader)
@@ -137,7 +137,7 @@ fn tokens_without_the_right_are_told_so(site: &Site) -> Result<()> {
 }
 
 fn another_site_triggers_nothing(site: &Site) -> Result<()> {
-    let before = (site.start_of_board()?, site.receiver.requests().len());
+    let before = (site.start_of_board()?, site.cluster.receiver.requests().len());
     // A page without a content security policy, from another origin. It even knows the token.
     site.browser.open(&site.cluster.servers[1].http, "/v1/status/leader")?;
     for path in ACTIONS {
@@ -151,7 +151,7 @@ fn another_site_triggers_nothing(site: &Site) -> Result<()> {
         );
         assert_eq!(site.browser.run_async(&script)?, "rejected", "{path}");
     }
-    assert_eq!((site.start_of_board()?, site.receiver.requests().len()), before);
+    assert_eq!((site.start_of_board()?, site.cluster.receiver.requests().len()), before);
     assert!(!site.board.has_logged("blinking"));
     assert!(site.cluster.get("/v1/agent/services")?["forged"].is_null());
     site.browser.complaints().map(drop)
@@ -185,13 +185,14 @@ fn a_test_message_shows_its_result(site: &mut Site) -> Result<()> {
     site.open("alerts")?;
     site.browser.log_in(&site.cluster.token)?;
     site.browser.sees(&["Receiver", "127.0.0.1", "no known failure"])?;
-    let tests = |site: &Site| site.receiver.messages().iter().filter(|message| message["status"] == "test").count();
+    let tests =
+        |site: &Site| site.cluster.receiver.messages().iter().filter(|message| message["status"] == "test").count();
     site.during_failover(|site| {
         site.browser.click("Send a test message")?;
         site.ends("passing", "server-1 has delivered a test message")
     })?;
     assert_eq!(tests(site), 1);
-    site.receiver.set_down(true);
+    site.cluster.receiver.set_down(true);
     site.open("alerts")?;
     site.browser.click("Send a test message")?;
     site.ends("critical", "server-1 cannot deliver a message")?;
@@ -204,7 +205,7 @@ fn a_test_message_shows_its_result(site: &mut Site) -> Result<()> {
     site.browser.is_usable("alerts")?;
     assert!(!site.browser.text()?.contains(SECRET_TOPIC));
     assert!(!site.cluster.get("/v1/internal/ui/list/alerts")?.to_string().contains(SECRET_TOPIC));
-    site.receiver.set_down(false);
+    site.cluster.receiver.set_down(false);
     site.board.set_sensor(200);
     Ok(())
 }
@@ -216,16 +217,12 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
         ("consul", "127.0.0.1:1", "There already is a service consul"),
     ] {
         site.watch(name, target)?;
-        site.browser.click("Save and try")?;
-        site.ends("critical", why)?;
+        site.saves("critical", why)?;
     }
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.to_string();
     site.watch("nas", &port)?;
-    site.during_failover(|site| {
-        site.browser.click("Save and try")?;
-        site.ends("passing", "nas answers")
-    })?;
+    site.during_failover(|site| site.saves("passing", "nas answers"))?;
     site.browser.is_usable("watch")?;
     let check = |site: &Site| -> Result<Value> {
         let checks = site.cluster.get("/v1/health/node/nas")?;
@@ -241,8 +238,7 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
     assert_eq!(maintenance(true)?, 200);
     drop(listener);
     site.open("watch/nas")?;
-    site.browser.click("Save and try")?;
-    site.ends("critical", "refused")?;
+    site.saves("critical", "refused")?;
     assert_eq!(check(site)?, json!([["maintenance", "critical"], ["tcp", "critical"]]));
     assert_eq!(maintenance(false)?, 200);
 
@@ -255,8 +251,7 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
         site.browser.sees(&["The servers check this every 30 s"])?;
         site.browser.click("Change")?;
         site.browser.fill("[name=target]", &target)?;
-        site.browser.click("Save and try")?;
-        site.ends(level, words)?;
+        site.saves(level, words)?;
     }
     site.cluster.servers[0].terminate()?;
     site.cluster.servers[0].restart()?;
@@ -276,28 +271,24 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
     site.cluster.ready()?;
 
     // A token that cannot see the host must not take its name for free.
-    let policy = json!({"Name": "services", "Rules": r#"service_prefix "" { policy = "write" }"#}).to_string();
-    wait::until("the policy", TIMEOUT, || site.cluster.request("PUT", "/v1/acl/policy", &policy))?;
-    let token = site.cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "services"}]}"#)?;
+    let rules = r#"service_prefix "" { policy = "write" }"#;
+    let token = wait::until("the token", TIMEOUT, || site.cluster.create_token("services", rules))?;
     site.open("watch")?;
-    site.browser.log_in(text(&token, "SecretID"))?;
+    site.browser.log_in(&token)?;
     site.watch("nas", "127.0.0.1:1")?;
-    site.browser.click("Save and try")?;
-    site.ends("critical", "node:read on nas")?;
+    site.saves("critical", "node:read on nas")?;
     assert_eq!(check(site)?[0][0], "http");
     site.browser.log_in(&site.cluster.token)?;
 
     // The form keeps a secret that it cannot show.
     let page = Receiver::start()?;
     site.watch("camera", &page.url("/?apikey=s3cret"))?;
-    site.browser.click("Save and try")?;
-    site.ends("passing", "camera answers")?;
+    site.saves("passing", "camera answers")?;
     site.open("nodes/camera")?;
     site.browser.sees(&["watched host", "apikey=xxxxx"])?;
     site.browser.is_usable("node-watched")?;
     site.browser.click("Change")?;
-    site.browser.click("Save and try")?;
-    site.ends("passing", "camera answers")?;
+    site.saves("passing", "camera answers")?;
     assert!(page.requests().iter().all(|request| request.head.contains("apikey=s3cret")));
     assert!(!site.cluster.get("/v1/health/service/camera")?.to_string().contains("s3cret"));
     site.browser.confirm("Remove")?;
@@ -315,8 +306,7 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
 
     // A check of localhost stays with the agent of the page.
     site.watch("typo", &port.replace("127.0.0.1", "localhost"))?;
-    site.browser.click("Save and try")?;
-    site.ends("critical", "stays with the agent server-1")?;
+    site.saves("critical", "stays with the agent server-1")?;
     site.browser.open(&site.cluster.servers[1].http, "/ui/dc1/watch/typo")?;
     site.is_denied("Remove", "The agent server-1 runs this check")?;
     site.open("watch/typo")?;
@@ -347,26 +337,15 @@ fn a_board_is_removed_with_its_token_and_its_policy(site: &mut Site) -> Result<(
             ["acl/tokens", "acl/policies", "catalog/nodes"].map(|path| site.cluster.get(&format!("/v1/{path}")));
         Ok(lists.into_iter().collect::<Result<Value>>()?.to_string().contains(name))
     };
+    let remove_with =
+        |token: &str| site.cluster.server().http.with_token(token).put("/v1/operator/board/remove/oven", "");
     // A token that may only delete the token changes nothing.
-    site.cluster.manage(&["acl", "policy", "create", "-name=acls", "-rules=acl = \"write\""])?;
-    let half = site.cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "acls"}]}"#)?;
-    let refusal = site.cluster.servers[0].http.with_token(text(&half, "SecretID")).request(
-        "PUT",
-        "/v1/operator/board/remove/oven",
-        "",
-    );
-    assert!(refusal.unwrap_err().to_string().contains("Missing node:write on oven"));
+    let half = site.cluster.create_token("acls", r#"acl = "write""#)?;
+    is_refused(remove_with(&half), "Missing node:write on oven")?;
     // Nor does one that cannot record the revocation, without which `device restore` would bring the board back.
-    let rules = "-rules=operator = \"write\"\nnode \"oven\" { policy = \"write\" }";
-    site.cluster.manage(&["acl", "policy", "create", "-name=nodes", rules])?;
-    let most =
-        site.cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "acls"}, {"Name": "nodes"}]}"#)?;
-    let refusal = site.cluster.servers[0].http.with_token(text(&most, "SecretID")).request(
-        "PUT",
-        "/v1/operator/board/remove/oven",
-        "",
-    );
-    assert!(refusal.unwrap_err().to_string().contains("Missing key:write on lictor/revoked-boards/"));
+    let rules = "acl = \"write\"\noperator = \"write\"\nnode \"oven\" { policy = \"write\" }";
+    let most = site.cluster.create_token("nodes", rules)?;
+    is_refused(remove_with(&most), "Missing key:write on lictor/revoked-boards/")?;
     assert!(site.cluster.get("/v1/acl/tokens")?.to_string().contains("board oven"));
 
     site.cluster.provision("spare", &[])?;
@@ -393,9 +372,9 @@ fn a_board_is_removed_with_its_token_and_its_policy(site: &mut Site) -> Result<(
     site.browser.click("Remove")?;
     site.ends("warning", "oven still counts as a live member")?;
     site.browser.is_usable("board-removed")?;
-    wait::until("its return", TIMEOUT, || site.cluster.sees("oven", Status::Alive))?;
+    site.cluster.node("oven").wait_for_status(Status::Alive)?;
     site.board.power_off();
-    wait::until("its failure", TIMEOUT, || site.cluster.sees("oven", Status::Failed))?;
+    site.cluster.node("oven").wait_for_status(Status::Failed)?;
     site.browser.click("Remove again")?;
     site.browser.sees(&["oven is removed"])?;
     wait::until("its end", TIMEOUT, || wait::check(!is_left(site, "oven")?, || "something is left".to_owned()))

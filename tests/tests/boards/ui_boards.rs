@@ -6,10 +6,8 @@ use std::{fs, time::Duration};
 use agent_tests::{
     Result,
     browser::Browser,
-    cluster::Cluster,
-    cluster::Status,
-    http::text,
-    qemu::{self, Board, Forward, LM3S6965EVB},
+    cluster::{Cluster, Status},
+    qemu::{Board, Forward, LM3S6965EVB, Network},
     wait,
 };
 use serde_json::json;
@@ -27,46 +25,42 @@ const BOARDS: [(&str, &str); 8] = [
     ("workbench", "cellar"),
     ("pond", "garden"),
 ];
-/// The host of the first board. The servers come before it.
-const FIRST: u8 = 4;
 
-fn shows_boards() -> Result<()> {
+#[test]
+fn running_boards_are_shown_with_their_rooms_and_problems() -> Result<()> {
     // An emulated board may answer late if the machine is busy.
     let gossip = json!({"probe_interval": "2s", "probe_timeout": "1s"});
-    let mut cluster = Cluster::secure()
-        .servers(3)
-        .settings(json!({"ui": true, "node_meta": {"room": "office"}, "gossip_lan": gossip}))
-        .start()?;
-    let forwards: Vec<_> = (FIRST..).take(BOARDS.len()).map(|host| Forward::new(&cluster.network, host)).collect();
-    let rows =
-        BOARDS.iter().zip(&forwards).map(|((name, room), to)| format!("{name},{room},{}:{}\n", to.address, to.gossip));
-    fs::write(cluster.path("boards.csv"), "name,meta.room,advertise\n".to_owned() + &rows.collect::<String>())?;
-    cluster.run(&["device", "provision", "-cluster=cluster", "-each=boards.csv", "-out=boards"])?;
-    let has_check = |node, status| wait::until(node, TIMEOUT, || cluster.shows_check(node, "temperature", status));
+    let settings = json!({"ui": true, "node_meta": {"room": "office"}, "gossip_lan": gossip});
+    let cluster = Cluster::secure().servers(3).settings(settings).timeout(TIMEOUT).start()?;
+    let hosts = BOARDS.map(|_| cluster.next_host());
+    let mut table = "name,meta.room,advertise\n".to_owned();
+    for ((name, room), host) in BOARDS.into_iter().zip(hosts) {
+        table += &format!("{name},{room},{}:{}\n", cluster.network.address(host), cluster.network.ports.serf_lan);
+    }
+    fs::write(cluster.path("boards.csv"), table)?;
+    cluster.run("device provision -cluster=cluster -each=boards.csv -out=boards")?;
     let mut boards = Vec::new();
-    for (at, (name, _)) in BOARDS[..BOARDS.len() - 1].iter().enumerate() {
-        let (image, network) =
-            (fs::read(cluster.path(&format!("boards/{name}.img")))?, qemu::Network::Forward(forwards[at]));
-        boards.push(Board::start_with_page(&LM3S6965EVB, FIRST + at as u8, network, &image));
-        has_check(name, "passing")?;
+    for ((name, _), host) in BOARDS[..BOARDS.len() - 1].iter().zip(hosts) {
+        let image = fs::read(cluster.path(&format!("boards/{name}.img")))?;
+        let network = Network::Forward(Forward::new(&cluster.network, host));
+        boards.push(Board::start_with_page(&LM3S6965EVB, host, network, &image));
+        cluster.node(name).wait_for_check("temperature", "passing")?;
     }
     let [_, pump, gate, greenhouse, ..] = &mut boards[..] else { return Err("too few boards".into()) };
 
     greenhouse.set_sensor(345);
     gate.power_off();
-    wait::until("the gate to fail", TIMEOUT, || cluster.sees("gate", Status::Failed))?;
+    cluster.node("gate").wait_for_status(Status::Failed)?;
     cluster.manage(&["silence", "gate", "-until=3d", "-reason=new power supply ordered"])?;
     for start in 2..=4 {
         pump.power_on();
         wait::until("the pump's new start", TIMEOUT, || {
-            let node = cluster.get("/v1/catalog/node/pump")?;
-            wait::check(text(&node["Node"]["Meta"], "lictor-start").starts_with(&format!("{start} ")), || {
-                node.to_string()
-            })
+            let found = cluster.node("pump").meta("lictor-start")?;
+            wait::check(found.starts_with(&format!("{start} ")), || found)
         })?;
-        has_check("pump", "passing")?;
+        cluster.node("pump").wait_for_check("temperature", "passing")?;
     }
-    has_check("greenhouse", "warning")?;
+    cluster.node("greenhouse").wait_for_check("temperature", "warning")?;
 
     let (http, browser) = (&cluster.servers[0].http, Browser::start()?);
     browser.resize(1280, 1080)?;
@@ -92,9 +86,4 @@ fn shows_boards() -> Result<()> {
     browser.run("document.querySelectorAll('.item').forEach((item) => item.open = false)")?;
     browser.keep_picture("board")?;
     browser.ends_well(http, &["Failed to load resource"])
-}
-
-#[test]
-fn running_boards_are_shown_with_their_rooms_and_problems() {
-    shows_boards().unwrap();
 }

@@ -6,9 +6,7 @@ use std::{
     process::Command,
 };
 
-use agent_tests::{Result, peers::root};
-
-use super::output;
+use agent_tests::{Result, cli::output, peers::root};
 
 /// The machine has no internet, so it also has what the manual installs.
 const PACKAGES: &str = "systemd-sysv,udev,dbus,sudo,adduser,ca-certificates,curl,iproute2,e2fsprogs,linux-image-cloud-amd64,\

@@ -6,7 +6,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use agent_tests::xtask;
+use agent_tests::{cli::output, xtask};
 
 /// Returns the folder with both packages. They have the program `LICTOR_BIN` if that is set, and else a release build.
 pub fn build() -> PathBuf {
@@ -22,22 +22,18 @@ pub fn build() -> PathBuf {
 
 /// Runs `cargo xtask package`, and returns the folder of the packages.
 fn pack(arguments: &[&str]) -> String {
-    let output = xtask::command().arg("package").args(arguments).stderr(Stdio::inherit()).output().unwrap();
-    assert!(output.status.success(), "cargo xtask package {arguments:?}");
-    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    output(xtask::command().arg("package").args(arguments).stderr(Stdio::inherit())).unwrap().trim().to_owned()
 }
 
 /// Unpacking the archive of the firmware must touch neither the current folder, nor the checksums of the release in it.
 fn check_archive(folder: &str) {
     let name = format!("lictor-{}-firmware", env!("CARGO_PKG_VERSION"));
-    let listed = Command::new("tar").arg("-tzf").arg(format!("{folder}/{name}.tar.gz")).output().unwrap();
-    let entries = String::from_utf8(listed.stdout).unwrap();
+    let entries = output(Command::new("tar").arg("-tzf").arg(format!("{folder}/{name}.tar.gz"))).unwrap();
     assert!(entries.contains(&format!("{name}/copyright")), "{entries}");
     assert!(entries.lines().all(|entry| entry.starts_with(&format!("{name}/"))), "{entries}");
 }
 
 fn check_with_lintian(folder: &str) {
     let package = format!("{folder}/lictor-firmware_{}_all.deb", env!("CARGO_PKG_VERSION"));
-    let output = Command::new("lintian").args(["--allow-root", "--fail-on=error,warning", &package]).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    output(Command::new("lintian").args(["--allow-root", "--fail-on=error,warning", &package])).unwrap();
 }

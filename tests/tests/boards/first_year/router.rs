@@ -8,10 +8,8 @@ use std::{
     time::Duration,
 };
 
-use agent_tests::{Result, hosts, pages::stand_ins::NTFY, process::Process, subject::Program};
+use agent_tests::{Result, cli::output, hosts, pages::stand_ins::NTFY, process::Process, subject::Program};
 use tempfile::TempDir;
-
-use super::output;
 
 /// Time after which the namespace ends, even if the test was killed.
 const LIFE: Duration = Duration::from_secs(2 * 3600);
