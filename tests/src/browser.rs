@@ -15,15 +15,12 @@ use tempfile::TempDir;
 
 use crate::{
     Result,
-    cluster::{Agent, Role},
+    cluster::{Builder, Cluster},
     http::Client,
     npm,
     peers::root,
-    ports::Network,
     process::Process,
-    repetitions,
-    subject::Program,
-    wait,
+    repetitions, wait,
 };
 
 /// Chromium without its own user interface, which takes more processor time to start than most tests need.
@@ -44,7 +41,7 @@ pub const DOWN: char = '\u{e015}';
 /// The key Control. [`Browser::press`] keeps it pressed until the end.
 pub const CONTROL: char = '\u{e009}';
 
-/// Widths in pixels and colour schemes in which [`Browser::accessibility_problems`] checks a page.
+/// Widths in pixels and colour schemes in which [`Browser::is_accessible`] checks a page.
 const LOOKS: [(u32, &str); 4] = [(1280, "dark"), (320, "light"), (768, "dark"), (1280, "light")];
 
 /// Returns the rules of WCAG 2.2 A and AA that the page violates, each with the first element that violates it.
@@ -52,19 +49,9 @@ const VIOLATIONS: &str = "const done = arguments[arguments.length - 1];
     axe.run({ runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'] })
       .then(({ violations }) => done(violations.map(({ id, nodes }) => `${id}: ${nodes[0].html} ${nodes[0].failureSummary}`)), (error) => done([String(error)]));";
 
-/// One server of ours with the web UI, and with these settings.
-///
-/// # Errors
-///
-/// When it does not start.
-pub fn server(settings: &Value) -> Result<Agent> {
-    let mut all = json!({"ui": true});
-    for (key, value) in settings.as_object().into_iter().flatten() {
-        all[key] = value.clone();
-    }
-    let mut agent = Agent::start(Network::free()?, 1, Program::Lictor, Role::Server(1), &all)?;
-    agent.ready()?;
-    Ok(agent)
+/// A plain cluster whose agents serve the web UI.
+pub fn with_ui<'a>() -> Builder<'a> {
+    Cluster::plain().settings(json!({"ui": true}))
 }
 
 /// Registers the service `web-1` with one check on a node that is no member.
@@ -235,6 +222,12 @@ impl Browser {
         })
     }
 
+    /// Loads a page, and waits until it shows all of these texts.
+    pub fn sees_at(&self, agent: &Client, path: &str, texts: &[&str]) -> Result<()> {
+        self.open(agent, path)?;
+        self.sees(texts).map_err(|error| format!("{path}: {error}").into())
+    }
+
     /// Waits for a button or link with this text that can be clicked, and clicks the last one. A dialog comes after the
     /// rest of the page, so its button is preferred.
     ///
@@ -250,6 +243,12 @@ impl Browser {
             json!(label)
         );
         self.wait(&script).map(drop).map_err(|error| format!("no button {label:?}: {error}").into())
+    }
+
+    /// Waits for an element with this selector, and clicks the first one.
+    pub fn click_on(&self, selector: &str) -> Result<()> {
+        let found = format!("document.querySelector({})", json!(selector));
+        self.wait(&format!("const found = {found}; found?.click(); return Boolean(found)")).map(drop)
     }
 
     /// Replaces the text of a field.
@@ -333,34 +332,28 @@ impl Browser {
     }
 
     /// Logs in with the button in the header, or out and in again if the page has a token.
-    ///
-    /// # Errors
-    ///
-    /// As [`Browser::click`].
     pub fn log_in(&self, secret: &str) -> Result<()> {
         self.run("sessionStorage.clear()")?;
         self.tell("refresh", &json!({}))?;
-        self.wait(
-            "const button = document.querySelector('header button.main'); button?.click(); return Boolean(button)",
-        )?;
+        self.click_on("header button.main")?;
         self.fill("dialog input[type=password]", secret)?;
         self.click("Log in")?;
         self.wait("return !document.querySelector('header button.main')").map(drop)
     }
 
+    /// Logs in with the form in the page itself.
+    pub fn enter_token(&self, secret: &str) -> Result<()> {
+        self.fill("main input[name=token]", secret)?;
+        self.click("Log in")
+    }
+
     /// Checks that the page as it is now is accessible, and fits a phone. Keeps pictures of it in both themes and at two widths.
     /// Afterwards, it has the size of a phone.
-    ///
-    /// # Errors
-    ///
-    /// What is wrong with it.
     pub fn is_usable(&self, name: &str) -> Result<()> {
-        let problems = self.accessibility_problems()?;
-        wait::check(problems.is_empty(), || format!("{name}: {problems:?}"))?;
+        self.is_accessible().map_err(|error| format!("{name}: {error}"))?;
         for (width, colours) in [(1280, "light"), (1280, "dark"), (390, "dark"), (390, "light")] {
             self.resize(width, 1100)?;
-            let feature = json!({"features": [{"name": "prefers-color-scheme", "value": colours}]});
-            self.develop("Emulation.setEmulatedMedia", &feature)?;
+            self.prefer(colours)?;
             let fits = self.run("return document.documentElement.scrollWidth <= innerWidth")?;
             wait::check(fits == true, || format!("{name} is wider than {width} pixels"))?;
             self.keep_picture(&format!("{name}-{width}-{colours}"))?;
@@ -370,28 +363,28 @@ impl Browser {
         wait::check(is_clean, || format!("{name} has a text that is not for people: {text}"))
     }
 
-    /// Returns the accessibility problems that axe-core finds in the page as it is now, on small and large screens, and
-    /// in light and dark colours. The page keeps the last size. Without npm, which downloads axe-core, nothing is
-    /// checked.
-    ///
-    /// # Errors
-    ///
-    /// As [`Browser::tell`], and when npm cannot get axe-core.
-    pub fn accessibility_problems(&self) -> Result<Vec<String>> {
-        let Some(axe) = axe()? else {
+    /// Checks that axe-core finds no accessibility problem in the page as it is now, on small and large screens, and in
+    /// light and dark colours. The page keeps the last size. Without npm, which downloads axe-core, nothing is checked.
+    pub fn is_accessible(&self) -> Result<()> {
+        let Some(axe) = npm::package("axe-core")? else {
             crate::skip::step("axe-core: npm, which downloads it, is not installed");
-            return Ok(Vec::new());
+            return Ok(());
         };
-        self.run(&axe)?;
+        self.run(&std::fs::read_to_string(axe.join("axe.min.js"))?)?;
         let mut all = Vec::new();
         for (width, colours) in &LOOKS[..repetitions(1, 4) as usize] {
             self.resize(*width, 900)?;
-            let feature = json!({"features": [{"name": "prefers-color-scheme", "value": colours}]});
-            self.develop("Emulation.setEmulatedMedia", &feature)?;
+            self.prefer(colours)?;
             let found = self.run_async(VIOLATIONS)?;
             all.extend(found.as_array().into_iter().flatten().map(|one| format!("{width} {colours}: {one}")));
         }
-        Ok(all)
+        wait::check(all.is_empty(), || all.join("\n"))
+    }
+
+    /// Tells the page that the user prefers `light` or `dark` colours.
+    fn prefer(&self, colours: &str) -> Result<()> {
+        let feature = json!({"features": [{"name": "prefers-color-scheme", "value": colours}]});
+        self.develop("Emulation.setEmulatedMedia", &feature).map(drop)
     }
 
     /// Returns what the browser has logged since the last call: script errors, refused requests, and violations of the
@@ -464,16 +457,4 @@ fn drive(folder: &Path) -> Result<Option<(Process, u16)>> {
         Ok(Some(port.split_once('.').ok_or("half a line")?.0.parse()?))
     })?;
     Ok(port.map(|port| (driver, port)))
-}
-
-/// Returns the script of axe-core, which finds accessibility problems, or `None` if npm is not installed.
-///
-/// # Errors
-///
-/// When npm cannot download it, or when the file is not the expected one.
-fn axe() -> Result<Option<String>> {
-    match npm::package("axe-core")? {
-        Some(folder) => Ok(Some(std::fs::read_to_string(folder.join("axe.min.js"))?)),
-        None => Ok(None),
-    }
 }

@@ -1,11 +1,9 @@
 //! The catalog of a shop with three racks and its last 30 hours, for tests and pictures of the web UI. The nodes are no
 //! members, so that hundreds of them need only one agent.
 
-use std::thread;
-
 use serde_json::{Value, json};
 
-use crate::{Result, cluster::Agent, http::Client};
+use crate::{Result, cluster::Agent, faults::side_by_side, http::Client};
 
 /// Kinds of nodes: the beginning of their names, their services, and the port of these.
 const KINDS: [(&str, &[&str], u16); 8] = [
@@ -76,10 +74,6 @@ impl Node {
 
 /// Registers `nodes` nodes with a quiet day, an incident in the rack `fra2` 13 hours ago, and problems now. The agent needs a
 /// [clock](crate::clock::Clock) of its own. At the end it shows the system's time.
-///
-/// # Errors
-///
-/// When the agent refuses something.
 pub fn fill(agent: &Agent, nodes: usize) -> Result<()> {
     let http = &agent.http;
     // The numbers have no common divisor with the number of racks, so that the problems are everywhere.
@@ -87,12 +81,7 @@ pub fn fill(agent: &Agent, nodes: usize) -> Result<()> {
     let healthy = |number| Node { number, service: HEALTHY, disk: "" };
     let at = |minutes: i64, changed: Vec<Node>| -> Result<()> {
         agent.set_clock(-minutes * MINUTE)?;
-        thread::scope(|scope| {
-            let write = |some: &[Node]| some.iter().try_for_each(|node| node.register(http));
-            let writers: Vec<_> =
-                changed.chunks(changed.len().div_ceil(WRITERS)).map(|some| scope.spawn(move || write(some))).collect();
-            writers.into_iter().try_for_each(|writer| writer.join().map_err(|_| "a writer has panicked")?)
-        })
+        side_by_side(&changed, WRITERS, |node| node.register(http)).map(drop)
     };
     let with = |numbers: &[usize], status, output| -> Vec<Node> {
         numbers.iter().map(|number| Node { service: (status, output), ..healthy(*number) }).collect()
@@ -115,14 +104,8 @@ pub fn fill(agent: &Agent, nodes: usize) -> Result<()> {
     at(190, some(3, 9).map(|number| Node { disk: "/ 91 % used", ..healthy(number) }).collect())?;
     let refused = "dial tcp 10.21.0.40:5432: connect: connection refused";
     at(55, with(&[24, 28, 53, 76, 103], "critical", refused))?;
-    at(
-        18,
-        with(
-            &[45, 46, 70, 95],
-            "critical",
-            "HTTP GET: 503 Service Unavailable Output: no connection to the payment provider",
-        ),
-    )?;
+    let unavailable = "HTTP GET: 503 Service Unavailable Output: no connection to the payment provider";
+    at(18, with(&[45, 46, 70, 95], "critical", unavailable))?;
     let on = |number: usize, more: Value| {
         let mut body = json!({"Node": healthy(number).name(), "Address": "10.20.0.1", "SkipNodeUpdate": true});
         more.as_object().into_iter().flatten().for_each(|(key, value)| body[key] = value.clone());

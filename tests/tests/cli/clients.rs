@@ -11,9 +11,9 @@ use std::{
 
 use agent_tests::{
     Result,
-    browser::{self, Browser, register},
+    browser::{Browser, register, with_ui},
     clients,
-    cluster::{Agent, Role},
+    cluster::{Agent, Cluster},
     http::{Client, list, text},
     peers::root,
     ports::Network,
@@ -33,9 +33,7 @@ fn server() -> Result<Agent> {
         "acl": { "enabled": true, "default_policy": "allow" },
         "telemetry": { "prometheus_retention_time": "1m" },
     });
-    let mut agent = Agent::start(Network::free()?, 1, Program::Lictor, Role::Server(1), &settings)?;
-    agent.ready()?;
-    Ok(agent)
+    Cluster::plain().settings(settings).start_server()
 }
 
 /// Runs a script, which fails at the first answer that is not as documented.
@@ -94,17 +92,17 @@ fn search_path(folders: &[PathBuf]) -> std::ffi::OsString {
 
 /// Traefik routes requests by the tags of healthy services, and by keys. Here all of them go to the agent itself.
 #[test]
-fn traefik_follows_services_and_keys() {
-    let programs = clients::get("traefik").unwrap();
-    let (agent, folder) = (server().unwrap(), tempfile::tempdir().unwrap());
-    let (api, network) = (agent.http.address(), Network::free().unwrap());
+fn traefik_follows_services_and_keys() -> Result<()> {
+    let programs = clients::get("traefik")?;
+    let (agent, folder) = (server()?, tempfile::tempdir()?);
+    let (api, network) = (agent.http.address(), Network::free()?);
     let address = SocketAddr::new(network.address(1), network.ports.http);
     let mut command = Command::new(programs.join("bin/traefik"));
     command.args(["--global.checknewversion=false", "--global.sendanonymoususage=false", "--providers.consul=true"]);
     command.args(["--providers.consulcatalog.watch=true", "--providers.consulcatalog.exposedbydefault=false"]);
     command.arg(format!("--providers.consulcatalog.endpoint.address={api}"));
     command.arg(format!("--providers.consul.endpoints={api}")).arg(format!("--entrypoints.web.address={address}"));
-    let mut running = Process::start("traefik", command, &folder.path().join("log")).unwrap();
+    let mut running = Process::start("traefik", command, &folder.path().join("log"))?;
     let traefik = Client::new(address);
     let mut answers = |path: &str, status: u16| {
         wait::until(&format!("the status {status} of {path}"), LIMIT, || {
@@ -112,7 +110,6 @@ fn traefik_follows_services_and_keys() {
             let answer = traefik.ask(path)?;
             wait::check(answer.status == status, || format!("{answer:?}"))
         })
-        .unwrap();
     };
 
     let service = json!({
@@ -120,27 +117,26 @@ fn traefik_follows_services_and_keys() {
         "Tags": ["traefik.enable=true", "traefik.http.routers.leader.rule=Path(`/v1/status/leader`)"],
         "Check": { "CheckID": "up", "TTL": "600s", "Status": "passing" },
     });
-    agent.http.put("/v1/agent/service/register", &service.to_string()).unwrap();
-    answers("/v1/status/leader", 200);
-    agent.http.put("/v1/agent/check/fail/up", "").unwrap();
-    answers("/v1/status/leader", 404);
-    agent.http.put("/v1/agent/check/pass/up", "").unwrap();
-    answers("/v1/status/leader", 200);
+    agent.http.put("/v1/agent/service/register", &service.to_string())?;
+    answers("/v1/status/leader", 200)?;
+    agent.http.put("/v1/agent/check/fail/up", "")?;
+    answers("/v1/status/leader", 404)?;
+    agent.http.put("/v1/agent/check/pass/up", "")?;
+    answers("/v1/status/leader", 200)?;
 
-    let set = |key: &str, value: &str| agent.http.put(&format!("/v1/kv/traefik/http/{key}"), value).unwrap();
-    set("services/agent/loadBalancer/servers/0/url", &format!("http://{api}/"));
-    set("routers/peers/service", "agent");
-    set("routers/peers/rule", "Path(`/v1/status/peers`)");
-    answers("/v1/status/peers", 200);
-    set("routers/peers/rule", "Path(`/v1/agent/members`)");
-    answers("/v1/agent/members", 200);
-    answers("/v1/status/peers", 404);
+    let set = |key: &str, value: &str| agent.http.put(&format!("/v1/kv/traefik/http/{key}"), value);
+    set("services/agent/loadBalancer/servers/0/url", &format!("http://{api}/"))?;
+    set("routers/peers/service", "agent")?;
+    set("routers/peers/rule", "Path(`/v1/status/peers`)")?;
+    answers("/v1/status/peers", 200)?;
+    set("routers/peers/rule", "Path(`/v1/agent/members`)")?;
+    answers("/v1/agent/members", 200)?;
+    answers("/v1/status/peers", 404)
 }
 
 /// Copies the web UI that is part of Consul's program, as a user would who wants to keep it.
 fn copy_ui(target: &Path) -> Result<()> {
-    let mut consul = Agent::start(Network::free()?, 1, Program::Consul, Role::Server(1), &json!({ "ui": true }))?;
-    consul.ready()?;
+    let consul = with_ui().program(Program::Consul).start_server()?;
     let page = String::from_utf8(consul.http.get_bytes("/ui/")?)?;
     let files: BTreeSet<&str> = page.split(['"', '\'']).filter(|text| text.starts_with("/ui/assets/")).collect();
     wait::check(files.len() > 5, || page.clone())?;
@@ -153,13 +149,13 @@ fn copy_ui(target: &Path) -> Result<()> {
 }
 
 #[test]
-fn consuls_web_ui_works_in_ui_dir() {
-    let folder = tempfile::tempdir().unwrap();
-    copy_ui(folder.path()).unwrap();
-    let agent = browser::server(&json!({ "ui": false, "ui_dir": folder.path() })).unwrap();
-    register(&agent.http, "n1", "passing", "all is well").unwrap();
-    agent.http.put("/v1/kv/app/config", "x").unwrap();
-    let browser = Browser::start().unwrap();
+fn consuls_web_ui_works_in_ui_dir() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    copy_ui(folder.path())?;
+    let agent = Cluster::plain().settings(json!({ "ui": false, "ui_dir": folder.path() })).start_server()?;
+    register(&agent.http, "n1", "passing", "all is well")?;
+    agent.http.put("/v1/kv/app/config", "x")?;
+    let browser = Browser::start()?;
     for (path, texts) in [
         ("services", ["consul", "web"]),
         ("services/web", ["web-1", "n1"]),
@@ -168,14 +164,12 @@ fn consuls_web_ui_works_in_ui_dir() {
         ("kv/app/", ["app", "config"]),
         ("intentions", ["Intentions", "Create"]),
     ] {
-        browser.open(&agent.http, &format!("/ui/dc1/{path}")).unwrap();
-        browser.sees(&texts).unwrap_or_else(|error| panic!("{path}: {error}"));
+        browser.sees_at(&agent.http, &format!("/ui/dc1/{path}"), &texts)?;
     }
     // The page follows changes with blocking reads.
-    browser.open(&agent.http, "/ui/dc1/nodes").unwrap();
-    browser.sees(&["n1"]).unwrap();
-    register(&agent.http, "n2", "critical", "it is broken").unwrap();
-    browser.sees(&["n1", "n2"]).unwrap();
+    browser.sees_at(&agent.http, "/ui/dc1/nodes", &["n1"])?;
+    register(&agent.http, "n2", "critical", "it is broken")?;
+    browser.sees(&["n1", "n2"])
 }
 
 /// The discovered labels of the targets that Prometheus scrapes without an error, by service id.
@@ -225,7 +219,7 @@ fn prometheus_scrapes_what_the_catalog_lists() {
         ],
     });
     fs::write(&settings, json!({ "scrape_configs": [scrape] }).to_string()).unwrap();
-    let address = std::net::SocketAddr::new(network.address(1), network.ports.http);
+    let address = SocketAddr::new(network.address(1), network.ports.http);
     let mut command = Command::new(programs.join("prometheus"));
     command.arg(format!("--config.file={}", settings.display())).arg(format!("--web.listen-address={address}"));
     command.arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()));

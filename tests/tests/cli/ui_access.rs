@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use agent_tests::{
-    browser::{Browser, DOWN, ENTER, TAB, register, server},
+    Result,
+    browser::{Browser, DOWN, ENTER, TAB, register, with_ui},
     wait,
 };
 use serde_json::json;
@@ -13,13 +14,13 @@ use serde_json::json;
 const FOCUSED: &str = "return document.activeElement.textContent.trim() || document.activeElement.ariaLabel";
 
 #[test]
-fn the_keyboard_is_enough() {
-    let agent = server(&json!({})).unwrap();
+fn the_keyboard_is_enough() -> Result<()> {
+    let agent = with_ui().start_server()?;
     let http = &agent.http;
     for node in ["n1", "n2"] {
-        register(http, node, "critical", "refused").unwrap();
+        register(http, node, "critical", "refused")?;
     }
-    let browser = Browser::start().unwrap();
+    let browser = Browser::start()?;
     let press = |key: char| browser.press(&key.to_string()).unwrap();
     let reach = |text: &str| {
         for _ in 0..40 {
@@ -30,61 +31,59 @@ fn the_keyboard_is_enough() {
         }
         panic!("{text} cannot be reached: {}", browser.text().unwrap());
     };
-    browser.open(http, "/ui/").unwrap();
-    browser.sees(&["Problems"]).unwrap();
+    browser.sees_at(http, "/ui/", &["Problems"])?;
 
     // Open a page, then its search, its table, and the page of a row.
-    browser.press("gn").unwrap();
+    browser.press("gn")?;
     // The overview counts the nodes, too.
-    browser.wait("return document.querySelector('h1').textContent === 'Nodes'").unwrap();
-    browser.sees(&["3 nodes"]).unwrap();
-    browser.press("/n").unwrap();
-    browser.wait("return document.activeElement.type === 'search' && document.activeElement.value === 'n'").unwrap();
+    browser.wait("return document.querySelector('h1').textContent === 'Nodes'")?;
+    browser.sees(&["3 nodes"])?;
+    browser.press("/n")?;
+    browser.wait("return document.activeElement.type === 'search' && document.activeElement.value === 'n'")?;
     reach("n1");
     press(DOWN);
-    assert_eq!(browser.run(FOCUSED).unwrap(), json!("n2"));
+    assert_eq!(browser.run(FOCUSED)?, json!("n2"));
     press(ENTER);
-    browser.sees(&["HTTP check", "Metadata"]).unwrap();
+    browser.sees(&["HTTP check", "Metadata"])?;
 
-    browser.press("?").unwrap();
-    browser.sees(&["g then o"]).unwrap();
-    assert_eq!(browser.accessibility_problems().unwrap(), Vec::<String>::new(), "a dialog");
+    browser.press("?")?;
+    browser.sees(&["g then o"])?;
+    browser.is_accessible()?;
     press(ENTER);
-    browser.wait("return !document.querySelector('dialog')").unwrap();
+    browser.wait("return !document.querySelector('dialog')")?;
 
     // Press a button, and confirm it in its dialog.
     reach("Deregister");
     press(ENTER);
-    browser.wait("return document.querySelector('dialog') !== null").unwrap();
+    browser.wait("return document.querySelector('dialog') !== null")?;
     reach("Deregister");
     press(ENTER);
-    browser.sees(&["n2 is not in the catalog"]).unwrap();
+    browser.sees(&["n2 is not in the catalog"])?;
     wait::until("the end of n2", Duration::from_secs(10), || {
         let left = http.get("/v1/catalog/node/n2")?;
         wait::check(left.is_null(), || left.to_string())
-    })
-    .unwrap();
-    browser.ends_well(http, &["Failed to load resource"]).unwrap();
+    })?;
+    browser.ends_well(http, &["Failed to load resource"])
 }
 
 #[test]
-fn nothing_is_in_anybodys_way() {
-    let agent = server(&json!({})).unwrap();
+fn nothing_is_in_anybodys_way() -> Result<()> {
+    let agent = with_ui().start_server()?;
     let http = &agent.http;
     // Long texts have their own scroll bars.
     let output = "said\n".repeat(100);
-    http.put_bytes("/v1/kv/binary", &[0xff; 5000]).unwrap();
+    http.put_bytes("/v1/kv/binary", &[0xff; 5000])?;
     for (node, status) in [("n1", "critical"), ("n2", "warning"), ("n2", "passing")] {
         let check =
             json!({"CheckID": "http", "Name": "HTTP check", "ServiceID": "web", "Status": status, "Output": output});
         let meta = json!({"board": "esp32-c3", "firmware": "0.4"});
         let service = json!({"Service": "web", "Tags": ["eu"], "Port": 80});
         let body = json!({"Node": node, "Address": "10.0.0.1", "NodeMeta": meta, "Service": service, "Check": check});
-        http.put("/v1/catalog/register", &body.to_string()).unwrap();
+        http.put("/v1/catalog/register", &body.to_string())?;
     }
-    http.put("/v1/kv/app/config", "{\"a\": 1}").unwrap();
-    http.put("/v1/kv/top", "1").unwrap();
-    let browser = Browser::start().unwrap();
+    http.put("/v1/kv/app/config", "{\"a\": 1}")?;
+    http.put("/v1/kv/top", "1")?;
+    let browser = Browser::start()?;
     let mut wrong = Vec::new();
     for path in [
         "dc1/overview",
@@ -105,13 +104,12 @@ fn nothing_is_in_anybodys_way() {
         "dc9/nodes",
         "settings",
     ] {
-        browser.open(http, &format!("/ui/{path}")).unwrap();
+        browser.open(http, &format!("/ui/{path}"))?;
         browser
-            .wait("return !document.querySelector('.outline') && document.querySelector('main').children.length > 1")
-            .unwrap();
-        browser.run("document.querySelectorAll('main details').forEach((part) => (part.open = true))").unwrap();
-        wrong.extend(browser.accessibility_problems().unwrap().into_iter().map(|one| format!("{path} {one}")));
+            .wait("return !document.querySelector('.outline') && document.querySelector('main').children.length > 1")?;
+        browser.run("document.querySelectorAll('main details').forEach((part) => (part.open = true))")?;
+        wrong.extend(browser.is_accessible().err().map(|error| format!("{path} {error}")));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    browser.ends_well(http, &["Failed to load resource"]).unwrap();
+    browser.ends_well(http, &["Failed to load resource"])
 }

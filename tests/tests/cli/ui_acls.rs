@@ -5,60 +5,43 @@ use std::{cell::RefCell, time::Duration};
 
 use agent_tests::{
     Result,
-    browser::{self, Browser},
-    cluster::{Agent, Role, START_TIMEOUT},
-    http::{Client, list, text},
-    ports::Network,
+    browser::{Browser, with_ui},
+    cluster::{Cluster, ROOT, START_TIMEOUT},
+    http::{list, text},
     subject::Program,
     wait,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
-/// The token that may do everything.
-const ROOT: &str = "11111111-2222-3333-4444-555555555555";
 /// Chromium logs this for each answer with status 403 or 404.
 const REFUSED: &[&str] = &["Failed to load resource"];
 
-fn settings(tokens: &Value) -> Value {
-    json!({"acl": {"enabled": true, "default_policy": "deny", "tokens": tokens}, "ui": true})
-}
-
 /// One server of this kind. The last agent serves the web UI. It is our server itself, or our client of a Consul
 /// server.
-fn cluster(kind: Program) -> Result<Vec<Agent>> {
-    let network = Network::free()?;
-    let mut own = settings(&json!({"master": ROOT, "agent": ROOT}));
-    own["connect"] = json!({"enabled": true});
-    let mut agents = vec![Agent::start(network, 1, kind, Role::Server(1), &own)?];
-    agents[0].ready()?;
+fn start(kind: Program) -> Result<Cluster> {
+    let mut cluster = with_ui().program(kind).acls().server_settings(json!({"connect": {"enabled": true}})).start()?;
     if kind == Program::Consul {
-        let own = settings(&json!({"agent": ROOT}));
-        agents.push(Agent::start(network, 2, Program::Lictor, Role::Client(1), &own)?);
-        agents[1].ready()?;
+        let client = cluster.add_client(Program::Lictor, &json!({"acl": {"tokens": {"master": null}}}))?;
+        wait::until("the first token", START_TIMEOUT, || client.api().get("/v1/acl/tokens"))?;
     }
-    let http = &agents[agents.len() - 1].http;
-    wait::until("the first token", START_TIMEOUT, || http.get(&format!("/v1/acl/tokens?token={ROOT}")))?;
-    Ok(agents)
+    Ok(cluster)
 }
 
-/// The entry of the API that has this name.
-fn find(http: &Client, kind: &str, field: &str, name: &str) -> Value {
-    wait::until(name, Duration::from_secs(10), || {
-        let all = http.get(&format!("/v1/acl/{kind}?token={ROOT}"))?;
-        let found = list(&all).iter().find(|one| one[field] == name).cloned();
-        found.ok_or_else(|| all.to_string().into())
-    })
-    .unwrap()
-}
-
-fn are_made_changed_and_deleted(kind: Program) {
-    let agents = cluster(kind).unwrap();
-    let agent = &agents[agents.len() - 1];
-    let http = &agent.http;
-    for (key, value) in [("app/a", "hello"), ("unseen", "1")] {
-        http.put(&format!("/v1/kv/{key}?token={ROOT}"), value).unwrap();
-    }
-    let browser = Browser::start().unwrap();
+fn are_made_changed_and_deleted(kind: Program) -> Result<()> {
+    let cluster = start(kind)?;
+    let agent = cluster.agents().last().ok_or("no agent")?;
+    let http = &agent.api();
+    http.put("/v1/kv/app/a", "hello")?;
+    http.put("/v1/kv/unseen", "1")?;
+    // Waits for the entry of the API that has this name.
+    let find = |kind: &str, field: &str, name: &str| {
+        wait::until(name, Duration::from_secs(10), || {
+            let all = http.get(&format!("/v1/acl/{kind}"))?;
+            let found = list(&all).iter().find(|one| one[field] == name).cloned();
+            found.ok_or_else(|| all.to_string().into())
+        })
+    };
+    let browser = Browser::start()?;
     let addresses = RefCell::new(String::new());
     // Collects the address of the page, and those of everything that it has requested.
     let note = || {
@@ -67,11 +50,7 @@ fn are_made_changed_and_deleted(kind: Program) {
     };
     let open = |path: &str| {
         note();
-        browser.open(http, &format!("/ui/dc1/{path}")).unwrap();
-    };
-    let login = |secret: &str| {
-        browser.fill("main input[name=token]", secret).unwrap();
-        browser.click("Log in").unwrap();
+        browser.open(http, &format!("/ui/dc1/{path}"))
     };
     // Without `adds`, the policy or role is only chosen in the menu. It is saved nevertheless.
     let choose = |name: &str, adds: bool| {
@@ -82,357 +61,334 @@ fn are_made_changed_and_deleted(kind: Program) {
              if ({adds}) select.nextElementSibling.click();
              return true"
         );
-        browser.wait(&script).unwrap();
+        browser.wait(&script)
     };
 
     // A token without rights sees no checks. The page must not say then that all checks pass.
-    open("overview");
-    browser.sees(&["ACLs are on: log in"]).unwrap();
-    assert!(!browser.text().unwrap().contains("All checks pass"));
-    open("acls");
-    browser.sees(&["ACLs are on: log in"]).unwrap();
-    assert_eq!(browser.accessibility_problems().unwrap(), Vec::<String>::new());
-    login(ROOT);
-    browser.sees(&["Master Token", "Anonymous Token", "global-management"]).unwrap();
+    open("overview")?;
+    browser.sees(&["ACLs are on: log in"])?;
+    assert!(!browser.text()?.contains("All checks pass"));
+    open("acls")?;
+    browser.sees(&["ACLs are on: log in"])?;
+    browser.is_accessible()?;
+    browser.enter_token(ROOT)?;
+    browser.sees(&["Master Token", "Anonymous Token", "global-management"])?;
 
-    open("acls/policies/create");
-    browser.fill("input[name=Name]", "keys").unwrap();
-    browser.fill("textarea[name=Rules]", "key_prefix \"\" { policy = \"read\" }").unwrap();
-    browser.click("Create").unwrap();
-    let policy = find(http, "policies", "Name", "keys");
-    browser.sees(&["Policy", "keys", "Delete"]).unwrap();
-    browser.fill("textarea[name=Rules]", "key_prefix \"app/\" { policy = \"read\" }").unwrap();
-    browser.fill("input[name=Description]", "reads app").unwrap();
-    browser.click("Save").unwrap();
-    find(http, "policies", "Description", "reads app");
-    let path = format!("/v1/acl/policy/{}?token={ROOT}", text(&policy, "ID"));
-    assert!(text(&http.get(&path).unwrap(), "Rules").contains("app/"));
+    open("acls/policies/create")?;
+    browser.fill("input[name=Name]", "keys")?;
+    browser.fill("textarea[name=Rules]", "key_prefix \"\" { policy = \"read\" }")?;
+    browser.click("Create")?;
+    let policy = find("policies", "Name", "keys")?;
+    browser.sees(&["Policy", "keys", "Delete"])?;
+    browser.fill("textarea[name=Rules]", "key_prefix \"app/\" { policy = \"read\" }")?;
+    browser.fill("input[name=Description]", "reads app")?;
+    browser.click("Save")?;
+    find("policies", "Description", "reads app")?;
+    let path = format!("/v1/acl/policy/{}", text(&policy, "ID"));
+    assert!(text(&http.get(&path)?, "Rules").contains("app/"));
 
-    open("acls/roles/create");
-    browser.fill("input[name=Name]", "readers").unwrap();
-    choose("keys", true);
-    browser.click("Create").unwrap();
-    let role = find(http, "roles", "Name", "readers");
+    open("acls/roles/create")?;
+    browser.fill("input[name=Name]", "readers")?;
+    choose("keys", true)?;
+    browser.click("Create")?;
+    let role = find("roles", "Name", "readers")?;
     assert_eq!(role["Policies"][0]["ID"], policy["ID"]);
-    browser.sees(&["Role", "Delete"]).unwrap();
-    browser.fill("input[name=Description]", "those who read").unwrap();
-    browser.click("Save").unwrap();
-    assert_eq!(find(http, "roles", "Description", "those who read")["Policies"][0]["ID"], policy["ID"]);
+    browser.sees(&["Role", "Delete"])?;
+    browser.fill("input[name=Description]", "those who read")?;
+    browser.click("Save")?;
+    assert_eq!(find("roles", "Description", "those who read")?["Policies"][0]["ID"], policy["ID"]);
 
-    open("acls/tokens/create");
-    browser.fill("input[name=Description]", "for test").unwrap();
-    choose("readers", false);
-    browser.fill("select[name=ExpirationTTL]", "8h").unwrap();
-    browser.click("Create").unwrap();
-    find(http, "tokens", "Description", "for test");
-    browser.sees(&["for test", "Clone", "readers"]).unwrap();
-    browser.fill("input[name=Description]", "for tests").unwrap();
-    browser.click("Save").unwrap();
-    let token = find(http, "tokens", "Description", "for tests");
+    open("acls/tokens/create")?;
+    browser.fill("input[name=Description]", "for test")?;
+    choose("readers", false)?;
+    browser.fill("select[name=ExpirationTTL]", "8h")?;
+    browser.click("Create")?;
+    find("tokens", "Description", "for test")?;
+    browser.sees(&["for test", "Clone", "readers"])?;
+    browser.fill("input[name=Description]", "for tests")?;
+    browser.click("Save")?;
+    let token = find("tokens", "Description", "for tests")?;
     assert_eq!(token["Roles"][0]["Name"], "readers");
     assert!(token["ExpirationTime"].is_string(), "{token}");
     // The description of the clone is made from the one on the page.
-    browser.sees(&["for tests"]).unwrap();
-    browser.confirm("Clone").unwrap();
-    let clone = find(http, "tokens", "Description", "Clone of for tests");
+    browser.sees(&["for tests"])?;
+    browser.confirm("Clone")?;
+    let clone = find("tokens", "Description", "Clone of for tests")?;
 
     // A secret is shown on request.
     let id = text(&token, "AccessorID");
-    let known = http.get(&format!("/v1/acl/token/{id}?token={ROOT}")).unwrap();
+    let known = http.get(&format!("/v1/acl/token/{id}"))?;
     let secret = text(&known, "SecretID");
-    open(&format!("acls/tokens/{id}"));
-    browser.sees(&["for tests", "Secret"]).unwrap();
+    open(&format!("acls/tokens/{id}"))?;
+    browser.sees(&["for tests", "Secret"])?;
     let hidden = format!("return !document.documentElement.outerHTML.includes('{secret}')");
-    assert_eq!(browser.run(&hidden).unwrap(), json!(true));
-    browser.click("Show").unwrap();
-    browser.sees(&[secret]).unwrap();
-    browser.click("Hide").unwrap();
-    browser.wait(&hidden).unwrap();
+    assert_eq!(browser.run(&hidden)?, json!(true));
+    browser.click("Show")?;
+    browser.sees(&[secret])?;
+    browser.click("Hide")?;
+    browser.wait(&hidden)?;
 
     // This token may read some keys and nothing else.
-    browser.confirm("Use").unwrap();
-    browser.sees(&["may not read this"]).unwrap();
-    open("kv");
-    browser.sees(&["app/"]).unwrap();
-    assert!(!browser.text().unwrap().contains("unseen"));
-    open("kv/app/a/edit");
-    browser.sees(&["5 bytes"]).unwrap();
-    browser.fill(".editor", "changed").unwrap();
-    browser.click("Save").unwrap();
+    browser.confirm("Use")?;
+    browser.sees(&["may not read this"])?;
+    open("kv")?;
+    browser.sees(&["app/"])?;
+    assert!(!browser.text()?.contains("unseen"));
+    open("kv/app/a/edit")?;
+    browser.sees(&["5 bytes"])?;
+    browser.fill(".editor", "changed")?;
+    browser.click("Save")?;
     browser
-        .wait("return document.querySelector('dialog')?.textContent.includes('the permission key:write on app/a')")
-        .unwrap();
-    browser.click("Close").unwrap();
-    browser.fill(".editor", "hello").unwrap();
+        .wait("return document.querySelector('dialog')?.textContent.includes('the permission key:write on app/a')")?;
+    browser.click("Close")?;
+    browser.fill(".editor", "hello")?;
     // Wait until the page has noticed that the text is unchanged. Until then, it would ask for confirmation before it
     // is left.
-    browser.wait("return document.querySelector('button[aria-disabled=true]')?.textContent === 'Save'").unwrap();
+    browser.wait("return document.querySelector('button[aria-disabled=true]')?.textContent === 'Save'")?;
 
-    open("acls");
-    browser.sees(&["may not read this"]).unwrap();
-    login(ROOT);
-    browser.sees(&["for tests"]).unwrap();
+    open("acls")?;
+    browser.sees(&["may not read this"])?;
+    browser.enter_token(ROOT)?;
+    browser.sees(&["for tests"])?;
     for (kind, one, id) in [
         ("tokens", "token", text(&clone, "AccessorID")),
         ("tokens", "token", id),
         ("roles", "role", text(&role, "ID")),
         ("policies", "policy", text(&policy, "ID")),
     ] {
-        open(&format!("acls/{kind}/{id}"));
-        browser.confirm("Delete").unwrap();
+        open(&format!("acls/{kind}/{id}"))?;
+        browser.confirm("Delete")?;
         wait::until(&format!("the end of a {one}"), Duration::from_secs(10), || {
-            let all = http.get(&format!("/v1/acl/{kind}?token={ROOT}"))?.to_string();
+            let all = http.get(&format!("/v1/acl/{kind}"))?.to_string();
             wait::check(!all.contains(id), || all)
-        })
-        .unwrap();
-        browser.wait(&format!("return location.pathname.endsWith('/acls/{kind}')")).unwrap();
+        })?;
+        browser.wait(&format!("return location.pathname.endsWith('/acls/{kind}')"))?;
     }
     note();
     let addresses = addresses.into_inner();
     assert!(addresses.contains("/v1/acl/token/"), "{addresses}");
     assert!(!addresses.contains(secret) && !addresses.contains(ROOT), "{addresses}");
     assert!(!agent.log().contains(secret));
-    browser.ends_well(http, REFUSED).unwrap();
+    browser.ends_well(http, REFUSED)
 }
 
 #[test]
-fn what_our_servers_allow_is_written() {
-    are_made_changed_and_deleted(Program::Lictor);
+fn what_our_servers_allow_is_written() -> Result<()> {
+    are_made_changed_and_deleted(Program::Lictor)
 }
 
 #[test]
-fn what_consuls_servers_allow_is_written() {
-    are_made_changed_and_deleted(Program::Consul);
+fn what_consuls_servers_allow_is_written() -> Result<()> {
+    are_made_changed_and_deleted(Program::Consul)
 }
 
 #[test]
-fn a_token_is_only_remembered_on_request() {
-    let agent = browser::server(&settings(&json!({"master": ROOT}))).unwrap();
+fn a_token_is_only_remembered_on_request() -> Result<()> {
+    let agent = with_ui().acls().settings(json!({"acl": {"tokens": {"agent": null}}})).start_server()?;
     let http = &agent.http;
-    let browser = Browser::start().unwrap();
-    let open = |path: &str| browser.open(http, &format!("/ui/{path}")).unwrap();
+    let browser = Browser::start()?;
+    let open = |path: &str| browser.open(http, &format!("/ui/{path}"));
     let kept = |tab: Option<&str>, computer: Option<&str>| {
         let script = "return [sessionStorage, localStorage].map((one) => one.getItem('lictor:token'))";
         wait::until("the token", Duration::from_secs(10), || {
             let kept = browser.run(script)?;
             wait::check(kept == json!([tab, computer]), || kept.to_string())
         })
-        .unwrap();
-    };
-    let login = |secret: &str| {
-        browser.fill("main input[name=token]", secret).unwrap();
-        browser.click("Log in").unwrap();
     };
 
-    open("settings");
-    browser.sees(&["This page uses no token."]).unwrap();
+    open("settings")?;
+    browser.sees(&["This page uses no token."])?;
     // The settings can be opened with a wrong token too.
-    login("nonsense");
-    kept(Some("nonsense"), None);
-    open("dc1/nodes");
-    browser.sees(&["No such token", "Log out"]).unwrap();
-    open("settings");
-    browser.sees(&["until this tab is closed"]).unwrap();
-    login(ROOT);
-    kept(Some(ROOT), None);
-    open("dc1/nodes");
-    browser.sees(&["lictor-1", "1 node"]).unwrap();
-    open("settings");
-    browser.run("document.querySelector('main input[name=remember]').click()").unwrap();
-    login(ROOT);
-    kept(None, Some(ROOT));
-    browser.sees(&["remembered on this device"]).unwrap();
-    browser.click("Log out").unwrap();
-    kept(None, None);
-    browser.sees(&["This page uses no token."]).unwrap();
-    browser.ends_well(http, REFUSED).unwrap();
+    browser.enter_token("nonsense")?;
+    kept(Some("nonsense"), None)?;
+    open("dc1/nodes")?;
+    browser.sees(&["No such token", "Log out"])?;
+    open("settings")?;
+    browser.sees(&["until this tab is closed"])?;
+    browser.enter_token(ROOT)?;
+    kept(Some(ROOT), None)?;
+    open("dc1/nodes")?;
+    browser.sees(&["lictor-1", "1 node"])?;
+    open("settings")?;
+    browser.run("document.querySelector('main input[name=remember]').click()")?;
+    browser.enter_token(ROOT)?;
+    kept(None, Some(ROOT))?;
+    browser.sees(&["remembered on this device"])?;
+    browser.click("Log out")?;
+    kept(None, None)?;
+    browser.sees(&["This page uses no token."])?;
+    browser.ends_well(http, REFUSED)
 }
 
 #[test]
-fn the_way_to_log_in_is_on_every_page() {
-    let agent = browser::server(&settings(&json!({"master": ROOT, "agent": ROOT}))).unwrap();
+fn the_way_to_log_in_is_on_every_page() -> Result<()> {
+    let agent = with_ui().acls().start_server()?;
     let http = &agent.http;
-    let browser = Browser::start().unwrap();
+    let browser = Browser::start()?;
     for page in ["overview", "services", "nodes", "kv", "boards", "devices", "queries", "sessions"] {
-        browser.open(http, &format!("/ui/dc1/{page}")).unwrap();
-        browser.sees(&["ACLs are on: log in"]).unwrap_or_else(|error| panic!("{page}: {error}"));
+        browser.sees_at(http, &format!("/ui/dc1/{page}"), &["ACLs are on: log in"])?;
     }
-    browser.run("document.querySelector('header button.main').click()").unwrap();
-    browser.fill("dialog input[type=password]", ROOT).unwrap();
-    browser.click("Log in").unwrap();
-    browser.sees(&["No sessions.", "ACLs"]).unwrap();
-    assert_eq!(browser.run("return document.querySelector('header button.main')").unwrap(), json!(null));
-    browser.ends_well(http, REFUSED).unwrap();
+    browser.run("document.querySelector('header button.main').click()")?;
+    browser.fill("dialog input[type=password]", ROOT)?;
+    browser.click("Log in")?;
+    browser.sees(&["No sessions.", "ACLs"])?;
+    assert_eq!(browser.run("return document.querySelector('header button.main')")?, json!(null));
+    browser.ends_well(http, REFUSED)
 }
 
 /// The catalog keeps the last state of a service whose token was deleted. Its page must not look as if all were well.
 #[test]
-fn a_refused_registration_is_not_healthy() {
-    let agent = browser::server(&settings(&json!({"master": ROOT, "agent": ROOT}))).unwrap();
-    let http = &agent.http;
-    let as_root = |path: &str| format!("{path}?token={ROOT}");
-    let policy = json!({"Name": "web", "Rules": "service \"web\" { policy = \"write\" }"}).to_string();
-    wait::until("the first policy", START_TIMEOUT, || http.put(&as_root("/v1/acl/policy"), &policy)).unwrap();
-    let token = http.put(&as_root("/v1/acl/token"), &json!({"Policies": [{"Name": "web"}]}).to_string()).unwrap();
-    let token: Value = serde_json::from_str(&token.body).unwrap();
+fn a_refused_registration_is_not_healthy() -> Result<()> {
+    let cluster = with_ui().acls().start()?;
+    let secret = cluster.create_token("web", r#"service "web" { policy = "write" }"#)?;
+    let http = &cluster.server().http.with_token(&secret);
+    let token = http.get("/v1/acl/token/self")?;
     let check = json!({"CheckID": "beat", "TTL": "1h", "Status": "passing"});
-    let service = json!({"Name": "web", "Check": check}).to_string();
-    http.put(&format!("/v1/agent/service/register?token={}", text(&token, "SecretID")), &service).unwrap();
-    let browser = Browser::start().unwrap();
-    browser.open(http, "/ui/dc1/services/web").unwrap();
-    browser.fill("main input[name=token]", ROOT).unwrap();
-    browser.click("Log in").unwrap();
-    browser.sees(&["● 1 of 1 healthy"]).unwrap();
-    http.delete(&as_root(&format!("/v1/acl/token/{}", text(&token, "AccessorID")))).unwrap();
-    http.put(&as_root("/v1/agent/check/fail/beat"), "").unwrap();
-    browser.sees(&["✖ 0 of 1 healthy", "last known", "may not write"]).unwrap();
-    browser.ends_well(http, REFUSED).unwrap();
+    http.put("/v1/agent/service/register", &json!({"Name": "web", "Check": check}).to_string())?;
+    let browser = Browser::start()?;
+    browser.open(http, "/ui/dc1/services/web")?;
+    browser.enter_token(ROOT)?;
+    browser.sees(&["● 1 of 1 healthy"])?;
+    cluster.request("DELETE", &format!("/v1/acl/token/{}", text(&token, "AccessorID")), "")?;
+    cluster.request("PUT", "/v1/agent/check/fail/beat", "")?;
+    browser.sees(&["✖ 0 of 1 healthy", "last known", "may not write"])?;
+    browser.ends_well(http, REFUSED)
 }
 
 #[test]
-fn nothing_stays_of_a_token_that_is_gone() {
+fn nothing_stays_of_a_token_that_is_gone() -> Result<()> {
     const SECRET: &str = "11111111-2222-3333-4444-666666666666";
-    let agent = browser::server(&settings(&json!({"master": ROOT, "agent": ROOT}))).unwrap();
-    let http = &agent.http;
-    let as_root = |path: &str| format!("{path}?token={ROOT}");
-    let policy = json!({"Name": "see", "Rules": "key_prefix \"\" { policy = \"read\" }"}).to_string();
-    wait::until("the first policy", START_TIMEOUT, || http.put(&as_root("/v1/acl/policy"), &policy)).unwrap();
-    let browser = Browser::start_with_tabs().unwrap();
+    let cluster = with_ui().acls().start()?;
+    let http = &cluster.server().api();
+    cluster.put("/v1/acl/policy", &json!({"Name": "see", "Rules": r#"key_prefix "" { policy = "read" }"#}))?;
+    let browser = Browser::start_with_tabs()?;
     let shown = |value: &str| format!("document.querySelector('.editor')?.value.includes('{value}')");
-    let shows = |value: &str| browser.wait(&format!("return {}", shown(value))).unwrap();
-    let hides = |value: &str| browser.wait(&format!("return !({})", shown(value))).unwrap();
-    let login = |secret: &str| {
-        browser.fill("main input[name=token]", secret).unwrap();
-        browser.click("Log in").unwrap();
-    };
+    let shows = |value: &str| browser.wait(&format!("return {}", shown(value)));
+    let hides = |value: &str| browser.wait(&format!("return !({})", shown(value)));
     let (old, new) = ("the first password", "the second password");
 
     for is_typing in [false, true] {
-        http.put(&as_root("/v1/kv/secret"), old).unwrap();
-        let token = json!({"SecretID": SECRET, "Policies": [{"Name": "see"}]}).to_string();
-        let token: Value = serde_json::from_str(&http.put(&as_root("/v1/acl/token"), &token).unwrap().body).unwrap();
-        browser.open(http, "/ui/dc1/kv/secret/edit").unwrap();
-        browser.sees(&["ACLs are on: log in"]).unwrap();
-        login(SECRET);
-        shows(old);
+        http.put("/v1/kv/secret", old)?;
+        let token = cluster.put("/v1/acl/token", &json!({"SecretID": SECRET, "Policies": [{"Name": "see"}]}))?;
+        browser.sees_at(http, "/ui/dc1/kv/secret/edit", &["ACLs are on: log in"])?;
+        browser.enter_token(SECRET)?;
+        shows(old)?;
         if is_typing {
-            browser.fill(".editor", &format!("{old}, changed")).unwrap();
+            browser.fill(".editor", &format!("{old}, changed"))?;
         }
-        http.delete(&as_root(&format!("/v1/acl/token/{}", text(&token, "AccessorID")))).unwrap();
+        http.delete(&format!("/v1/acl/token/{}", text(&token, "AccessorID")))?;
         // The change ends the blocking read of the page.
-        http.put(&as_root("/v1/kv/secret"), new).unwrap();
-        browser.sees(&["No such token", "Log out"]).unwrap();
+        http.put("/v1/kv/secret", new)?;
+        browser.sees(&["No such token", "Log out"])?;
         if is_typing {
             // The user is asked about text that is not saved.
-            shows(old);
-            browser.run("window.confirm = () => true").unwrap();
+            shows(old)?;
+            browser.run("window.confirm = () => true")?;
         } else {
-            hides(old);
+            hides(old)?;
         }
-        browser.click("Log out").unwrap();
-        browser.sees(&["ACLs are on: log in"]).unwrap();
-        hides(old);
+        browser.click("Log out")?;
+        browser.sees(&["ACLs are on: log in"])?;
+        hides(old)?;
     }
 
     // Another tab logs out.
-    browser.run("document.querySelector('main input[name=remember]').click()").unwrap();
-    login(ROOT);
-    shows(new);
-    let first = browser.window().unwrap();
-    let second = browser.tell("window/new", &json!({"type": "tab"})).unwrap();
-    browser.tell("window", &json!({"handle": second["handle"]})).unwrap();
-    browser.open(http, "/ui/settings").unwrap();
-    browser.click("Log out").unwrap();
-    browser.sees(&["This page uses no token."]).unwrap();
-    browser.tell("window", &json!({ "handle": first })).unwrap();
-    browser.sees(&["ACLs are on: log in"]).unwrap();
-    hides(new);
-    browser.ends_well(http, REFUSED).unwrap();
+    browser.run("document.querySelector('main input[name=remember]').click()")?;
+    browser.enter_token(ROOT)?;
+    shows(new)?;
+    let first = browser.window()?;
+    let second = browser.tell("window/new", &json!({"type": "tab"}))?;
+    browser.tell("window", &json!({"handle": second["handle"]}))?;
+    browser.open(http, "/ui/settings")?;
+    browser.click("Log out")?;
+    browser.sees(&["This page uses no token."])?;
+    browser.tell("window", &json!({ "handle": first }))?;
+    browser.sees(&["ACLs are on: log in"])?;
+    hides(new)?;
+    browser.ends_well(http, REFUSED)
 }
 
-fn intentions_are_edited_and_explained(kind: Program) {
+fn intentions_are_edited_and_explained(kind: Program) -> Result<()> {
     /// Text that would open a dialog if it were interpreted as markup.
     const MARKUP: &str = "<img src=x onerror=alert(1)>";
-    let agents = cluster(kind).unwrap();
-    let http = &agents[agents.len() - 1].http;
-    let path = format!("/v1/connect/intentions?token={ROOT}");
-    let browser = Browser::start().unwrap();
-    let open = |page: &str| browser.open(http, &format!("/ui/dc1/{page}")).unwrap();
-    let fill = |name: &str, value: &str| browser.fill(&format!("main input[name={name}]"), value).unwrap();
+    let cluster = start(kind)?;
+    let http = &cluster.agents().last().ok_or("no agent")?.api();
+    let browser = Browser::start()?;
+    let open = |page: &str| browser.open(http, &format!("/ui/dc1/{page}"));
+    let fill = |name: &str, value: &str| browser.fill(&format!("main input[name={name}]"), value);
     let ask = |source: &str, destination: &str, answer: &[&str]| {
-        fill("source", source);
-        fill("destination", destination);
-        browser.click("Check").unwrap();
-        browser.sees(answer).unwrap();
+        fill("source", source)?;
+        fill("destination", destination)?;
+        browser.click("Check")?;
+        browser.sees(answer)
     };
     let create = |source: &str| {
-        browser.click("New intention").unwrap();
-        fill("SourceName", source);
-        fill("DestinationName", "db");
-        fill("Description", "reads orders");
-        browser.click("Create").unwrap();
+        browser.click("New intention")?;
+        fill("SourceName", source)?;
+        fill("DestinationName", "db")?;
+        fill("Description", "reads orders")?;
+        browser.click("Create")
     };
 
-    open("intentions");
-    browser.sees(&["ACLs are on: log in", "could not be determined"]).unwrap();
-    fill("token", ROOT);
-    browser.click("Log in").unwrap();
-    browser.sees(&["There are no intentions", "connections are denied."]).unwrap();
-    create("web");
-    browser.sees(&["web → db", "allow", "reads orders"]).unwrap();
+    open("intentions")?;
+    browser.sees(&["ACLs are on: log in", "could not be determined"])?;
+    browser.enter_token(ROOT)?;
+    browser.sees(&["There are no intentions", "connections are denied."])?;
+    create("web")?;
+    browser.sees(&["web → db", "allow", "reads orders"])?;
     for (source, destination, action) in [(MARKUP, "*", "allow"), ("*", "db", "deny")] {
         let one =
             json!({"SourceName": source, "DestinationName": destination, "Action": action, "Meta": {"team": "a"}});
-        http.post(&path, &one.to_string()).unwrap();
+        http.post("/v1/connect/intentions", &one.to_string())?;
     }
-    browser.sees(&["* → db", MARKUP]).unwrap();
-    let order = browser.run("return [...document.querySelectorAll('tbody a')].map((one) => one.textContent)").unwrap();
+    browser.sees(&["* → db", MARKUP])?;
+    let order = browser.run("return [...document.querySelectorAll('tbody a')].map((one) => one.textContent)")?;
     assert_eq!(order, json!(["web → db", "* → db", format!("{MARKUP} → *")]));
 
-    ask("db", "web", &["db may not call web.", "No intention matches, so the default applies."]);
-    ask(MARKUP, "db", &["may not call db.", "This intention decides: * → db"]);
-    ask("web", "db", &["web may call db.", "This intention decides: web → db"]);
-    assert_eq!(browser.run("return document.images.length").unwrap(), json!(0));
-    browser.keep_picture("intentions").unwrap();
+    ask("db", "web", &["db may not call web.", "No intention matches, so the default applies."])?;
+    ask(MARKUP, "db", &["may not call db.", "This intention decides: * → db"])?;
+    ask("web", "db", &["web may call db.", "This intention decides: web → db"])?;
+    assert_eq!(browser.run("return document.images.length")?, json!(0));
+    browser.keep_picture("intentions")?;
     if kind == Program::Lictor {
-        assert_eq!(browser.accessibility_problems().unwrap(), Vec::<String>::new());
+        browser.is_accessible()?;
     }
 
     // A refusal keeps what was typed.
-    create("web");
-    browser.sees(&["duplicate intention found"]).unwrap();
-    browser.click("Close").unwrap();
-    fill("SourceName", "api");
-    browser.click("Create").unwrap();
-    browser.click("api → db").unwrap();
-    browser.confirm("Delete").unwrap();
-    browser.wait("return document.querySelectorAll('tbody tr').length === 3").unwrap();
+    create("web")?;
+    browser.sees(&["duplicate intention found"])?;
+    browser.click("Close")?;
+    fill("SourceName", "api")?;
+    browser.click("Create")?;
+    browser.click("api → db")?;
+    browser.confirm("Delete")?;
+    browser.wait("return document.querySelectorAll('tbody tr').length === 3")?;
 
-    browser.click("* → db").unwrap();
-    browser.sees(&["Precedence", "team"]).unwrap();
-    browser.run("document.querySelector('input[value=allow]').click()").unwrap();
+    browser.click("* → db")?;
+    browser.sees(&["Precedence", "team"])?;
+    browser.run("document.querySelector('input[value=allow]').click()")?;
     if kind == Program::Lictor {
-        assert_eq!(browser.accessibility_problems().unwrap(), Vec::<String>::new());
+        browser.is_accessible()?;
     }
-    browser.click("Save").unwrap();
-    ask("api", "db", &["api may call db."]);
-    let all = http.get(&path).unwrap();
+    browser.click("Save")?;
+    ask("api", "db", &["api may call db."])?;
+    let all = http.get("/v1/connect/intentions")?;
     let changed = list(&all).iter().find(|one| one["SourceName"] == "*").unwrap();
     assert_eq!((&changed["Action"], &changed["Meta"]), (&json!("allow"), &json!({"team": "a"})));
 
     let instance = json!({"Node": "n1", "Address": "10.0.0.1", "Service": {"Service": "web", "Port": 80}});
-    http.put(&format!("/v1/catalog/register?token={ROOT}"), &instance.to_string()).unwrap();
-    open("services/web/intentions");
-    browser.sees(&["1 of 1 healthy", "web → db", "* → db"]).unwrap();
-    browser.ends_well(http, REFUSED).unwrap();
+    http.put("/v1/catalog/register", &instance.to_string())?;
+    open("services/web/intentions")?;
+    browser.sees(&["1 of 1 healthy", "web → db", "* → db"])?;
+    browser.ends_well(http, REFUSED)
 }
 
 #[test]
-fn intentions_are_edited_and_explained_with_our_server() {
-    intentions_are_edited_and_explained(Program::Lictor);
+fn intentions_are_edited_and_explained_with_our_server() -> Result<()> {
+    intentions_are_edited_and_explained(Program::Lictor)
 }
 
 #[test]
-fn intentions_are_edited_and_explained_with_consuls_server() {
-    intentions_are_edited_and_explained(Program::Consul);
+fn intentions_are_edited_and_explained_with_consuls_server() -> Result<()> {
+    intentions_are_edited_and_explained(Program::Consul)
 }

@@ -19,7 +19,7 @@ fn register(cluster: &Cluster, start: &str, release: &str, status: &str) -> Resu
     let body = json!({
         "Node": "oven", "Address": "10.0.2.7", "NodeMeta": meta, "Service": {"Service": "thermo"}, "Check": check,
     });
-    cluster.request("PUT", "/v1/catalog/register", &body.to_string()).map(drop)
+    cluster.put("/v1/catalog/register", &body).map(drop)
 }
 
 /// Waits until a row of the table with this class has all these texts.
@@ -31,8 +31,7 @@ fn has_row(browser: &Browser, table: &str, texts: &[&str]) -> Result<()> {
 
 /// Checks the page as it is now on small and large screens.
 fn is_usable(browser: &Browser, name: &str) -> Result<()> {
-    let problems = browser.accessibility_problems()?;
-    wait::check(problems.is_empty(), || format!("{name}: {problems:?}"))?;
+    browser.is_accessible().map_err(|error| format!("{name}: {error}"))?;
     for width in [390, 1280] {
         browser.resize(width, 1500)?;
         let fits =
@@ -48,20 +47,17 @@ fn on_call(cluster: &Cluster, browser: &Browser) -> Result<()> {
     let open = |path: &str| browser.open(&cluster.servers[0].http, &format!("/ui/{path}"));
     let menu_ends =
         |end: &str| browser.wait(&format!("return document.querySelector('header nav').textContent.endsWith('{end}')"));
-    let log_in = |command: &[&str]| {
-        let token: Value = serde_json::from_str(&cluster.manage(command)?)?;
-        browser.log_in(text(&token, "SecretID"))
-    };
+    let log_in = |command: &str| browser.log_in(text(&cluster.manager().json(command)?, "SecretID"));
     for (page, secret) in [("settings", "wrong"), ("dc1/overview", "ü")] {
         open(page)?;
         browser.log_in(secret)?;
         browser.sees(&["No such token"])?;
     }
-    cluster.manage(&["kv", "put", "app/port", "80"])?;
+    cluster.manage("kv put app/port 80")?;
     cluster.manage(&["acl", "policy", "create", "-name=app", r#"-rules=key_prefix "app/" { policy = "read" }"#])?;
-    log_in(&["acl", "token", "create", "-format=json", "-policy-name=app"])?;
+    log_in("acl token create -format=json -policy-name=app")?;
     menu_ends("AlertsKeys")?;
-    log_in(&["acl", "on-call", "-format=json", "alice"])?;
+    log_in("acl on-call -format=json alice")?;
     menu_ends("HistoryAlerts")?;
 
     open("dc1/nodes/smoke")?;
@@ -92,8 +88,9 @@ fn outages_are_unbroken(browser: &Browser) -> Result<()> {
     wait::check(bars == json!([2, 2]), || bars.to_string())
 }
 
-fn morning_after() -> Result<()> {
-    let mut cluster = Cluster::secure().settings(json!({"ui": true})).start()?;
+#[test]
+fn pages_show_the_history_and_silence_problems() -> Result<()> {
+    let cluster = Cluster::secure().settings(json!({"ui": true})).start()?;
     cluster.provision("spare", &["-node-meta=room:attic"])?;
     register(&cluster, "1 power-on", "16", "passing")?;
     let (http, browser) = (&cluster.servers[0].http, Browser::start()?);
@@ -130,8 +127,7 @@ fn morning_after() -> Result<()> {
     register(&cluster, "3 update", "17", "critical")?;
     open("overview")?;
     has_row(&browser, "problems", &["spare", "never joined"])?;
-    browser
-        .wait("const button = document.querySelector('[aria-label*=Heat]'); button?.click(); return Boolean(button)")?;
+    browser.click_on("[aria-label*=Heat]")?;
     is_usable(&browser, "dialog")?;
     submit(MARKUP)?;
     has_row(&browser, "problems", &["thermo", "silenced", "No alerts until"])?;
@@ -174,7 +170,7 @@ fn morning_after() -> Result<()> {
     for (node, output) in lamps.iter().map(|lamp| (lamp.as_str(), "no power")).chain([("smoke", "battery=1")]) {
         let check = json!({"CheckID": "device", "Name": "Device", "Status": "critical", "Output": output});
         let body = json!({"Node": node, "Address": "10.0.2.8", "Check": check});
-        cluster.request("PUT", "/v1/catalog/register", &body.to_string())?;
+        cluster.put("/v1/catalog/register", &body)?;
     }
     open("overview")?;
     has_row(&browser, "problems", &["6 nodes", "no power"])?;
@@ -195,9 +191,4 @@ fn morning_after() -> Result<()> {
     browser.sees(&["oven is not in the catalog"])?;
     has_row(&browser, "history", &["restart", "brown-out"])?;
     browser.ends_well(http, &["Failed to load resource"])
-}
-
-#[test]
-fn pages_show_the_history_and_silence_problems() {
-    morning_after().unwrap();
 }

@@ -10,7 +10,8 @@ use std::{
 use agent_tests::{
     Result,
     bench::proc::Usage,
-    browser::{Browser, server},
+    browser::{Browser, with_ui},
+    faults::side_by_side,
     http::Client,
     keep_figures, wait,
 };
@@ -57,16 +58,6 @@ fn register(http: &Client, number: usize) -> Result<()> {
     let service = json!({"Service": format!("s{}", number % 100), "Port": 80, "Tags": ["eu", "v2"]});
     let body = json!({"Node": node, "Address": "10.0.0.1", "Service": service, "Checks": checks});
     http.put("/v1/catalog/register", &body.to_string()).map(drop)
-}
-
-fn fill(http: &Client) -> Result<()> {
-    thread::scope(|scope| {
-        let write = |writer| {
-            scope.spawn(move || (writer..NODES).step_by(WRITERS).try_for_each(|number| register(http, number)))
-        };
-        let writers: Vec<_> = (0..WRITERS).map(write).collect();
-        writers.into_iter().try_for_each(|writer| writer.join().map_err(|_| "a writer has panicked")?)
-    })
 }
 
 /// The minimum and the median.
@@ -138,7 +129,7 @@ fn changes(http: &Client, browser: &Browser, path: &str, span: Duration, figures
 #[test]
 fn ten_thousand_nodes_are_no_burden() {
     let minutes = std::env::var("LICTOR_MINUTES").map_or(0, |minutes| minutes.parse().expect("a number of minutes"));
-    let agent = server(&json!({})).unwrap();
+    let agent = with_ui().start_server().unwrap();
     let http = &agent.http;
     let browser = Browser::start().unwrap();
     browser.develop("Page.addScriptToEvaluateOnNewDocument", &json!({"source": WATCH})).unwrap();
@@ -146,7 +137,7 @@ fn ten_thousand_nodes_are_no_burden() {
     (0..2).for_each(|number| register(http, number).unwrap());
     rows_come(http, &browser, &mut figures).unwrap();
 
-    fill(http).unwrap();
+    side_by_side(&Vec::from_iter(0..NODES), WRITERS, |number| register(http, *number)).unwrap();
     figures += "web UI with 10,000 nodes and 50,000 checks\n";
     for path in ["list/nodes", "list/nodes?q=n0999", "list/services", "overview?by=auto"] {
         // Also measure the processor time, because it hardly depends on other programs. The system counts it in steps

@@ -3,8 +3,16 @@
 use std::{fs, process::Command, time::Duration};
 
 use agent_tests::{
-    Result, browser::Browser, cluster::Cluster, http::text, pages::blocks, peers::root, ports, process::Process,
-    receiver::Receiver, wait,
+    Result,
+    browser::Browser,
+    cli::{Outcome, has},
+    cluster::Cluster,
+    http::text,
+    pages::blocks,
+    peers::root,
+    ports,
+    process::Process,
+    wait,
 };
 use serde_json::{Value, json};
 
@@ -27,44 +35,26 @@ fn file(language: &str, authority: &str) -> Result<String> {
 /// Returns the status of a GET request.
 fn status(url: &str, options: &[&str]) -> Result<String> {
     let mut curl = Command::new("curl");
-    curl.args([
-        "--silent",
-        "--noproxy",
-        "*",
-        "--max-time",
-        "10",
-        "--output",
-        "/dev/null",
-        "--write-out",
-        "%{http_code}",
-    ]);
-    Ok(String::from_utf8(curl.args(options).arg(url).output()?.stdout)?)
+    curl.args(["--silent", "--noproxy", "*", "--max-time", "10"]);
+    curl.args(["--output", "/dev/null", "--write-out", "%{http_code}"]);
+    Ok(Outcome::of(curl.args(options).arg(url))?.out)
 }
 
 #[test]
 fn an_alert_opens_its_page_through_a_proxy_that_admits_only_tokens() -> Result<()> {
-    let receiver = Receiver::start()?;
-    let mut cluster = Cluster::secure()
-        .settings(json!({"lictor": {"notify": {"url": receiver.url("/a"), "after": "1s"}}}))
-        .start()?;
+    let mut cluster = Cluster::secure().alerts("1s").start()?;
     let server = &cluster.servers[0];
     let authority = format!("{HOST}:{}", ports::spare()?);
     let site = file("caddyfile", &authority)?.replace("127.0.0.1:8500", &server.http.address().to_string());
     fs::write(cluster.path("Caddyfile"), format!("{OPTIONS}{site}"))?;
     let mut caddy = Command::new("caddy");
-    caddy
-        .arg("run")
-        .current_dir(cluster.path(""))
-        .env_clear()
-        .envs(std::env::vars().filter(|(name, _)| name == "PATH"));
-    caddy.env("HOME", cluster.path("home"));
+    caddy.arg("run").current_dir(cluster.path("")).env_clear();
+    caddy.env("PATH", std::env::var("PATH")?).env("HOME", cluster.path("home"));
     let _caddy = Process::start("caddy", caddy, &cluster.path("caddy.log"))?;
     let authority_file = cluster.path("home/.local/share/caddy/pki/authorities/local/root.crt").display().to_string();
     let through = |path: &str, token: &str| {
-        status(
-            &format!("https://{authority}/{path}"),
-            &["--cacert", &authority_file, "-H", &format!("X-Consul-Token: {token}")],
-        )
+        let header = format!("X-Consul-Token: {token}");
+        status(&format!("https://{authority}/{path}"), &["--cacert", &authority_file, "-H", &header])
     };
 
     // Before the setting, the agent does not know this name.
@@ -74,7 +64,7 @@ fn an_alert_opens_its_page_through_a_proxy_that_admits_only_tokens() -> Result<(
     })?;
     assert_eq!(through("v1/catalog/nodes", "")?, "403");
     fs::write(server.path("ui.hcl"), file("hcl", &authority)?)?;
-    cluster.manage(&["reload"])?;
+    cluster.manage("reload")?;
     assert_eq!(through("ui/", "")?, "200");
     for path in PATHS {
         for token in ["", "anonymous", "0b1c7f0e-5f0a-4c59-9d55-0e3f3c1c2a11"] {
@@ -91,15 +81,12 @@ fn an_alert_opens_its_page_through_a_proxy_that_admits_only_tokens() -> Result<(
     }
 
     let check = json!({"CheckID": "heat", "Name": "Heat", "Status": "critical", "Output": "too hot"});
-    cluster.request(
-        "PUT",
-        "/v1/catalog/register",
-        &json!({"Node": "oven", "Address": "10.0.0.7", "Check": check}).to_string(),
-    )?;
+    cluster.put("/v1/catalog/register", &json!({"Node": "oven", "Address": "10.0.0.7", "Check": check}))?;
+    let receiver = &cluster.receiver;
     let link = wait::until("the alert", TIMEOUT, || Ok(receiver.messages().first().ok_or("none")?["url"].clone()))?;
     assert_eq!(link, format!("https://{authority}/ui/dc1/nodes/oven"));
 
-    let token: Value = serde_json::from_str(&cluster.manage(&["acl", "on-call", "-format=json", "alice"])?)?;
+    let token = cluster.manager().json("acl on-call -format=json alice")?;
     let browser = Browser::start()?;
     browser.resize(390, 844)?;
     // curl has verified the certificate. A phone would have Caddy's CA, or a public one.
@@ -126,11 +113,10 @@ fn an_alert_opens_its_page_through_a_proxy_that_admits_only_tokens() -> Result<(
     for name in ["nas", "printer"] {
         let check = json!({"CheckID": format!("watch:{name}:1"), "Name": "TCP", "ServiceID": name, "Status": "critical", "Output": "refused"});
         let body = json!({"Node": "pi", "Address": "10.0.0.8", "Service": {"Service": name}, "Check": check});
-        cluster.request("PUT", "/v1/catalog/register", &body.to_string())?;
+        cluster.put("/v1/catalog/register", &body)?;
     }
     wait::until("the link to the service", TIMEOUT, || {
-        let messages = Value::from(receiver.messages()).to_string();
-        wait::check(messages.contains("/ui/dc1/services/nas"), || messages)
+        has(&Value::from(receiver.messages()).to_string(), "/ui/dc1/services/nas")
     })?;
     browser.tell("url", &json!({"url": format!("https://{authority}/ui/dc1/nodes/pi")}))?;
     browser.click("Silence")?;

@@ -3,8 +3,10 @@
 use std::{fs, net::TcpStream, thread, time::Duration};
 
 use agent_tests::{
-    browser::{Browser, register, server, wait_for_history},
-    cluster::{Agent, Role, START_TIMEOUT},
+    Result,
+    browser::{Browser, register, wait_for_history, with_ui},
+    cli::has,
+    cluster::{Agent, Cluster, Role, START_TIMEOUT},
     ports::Network,
     subject::Program,
     wait,
@@ -13,63 +15,59 @@ use serde_json::{Value, json};
 
 /// Chromium logs this for each request that fails, or that gets an error.
 const FAILED: &[&str] = &["Failed to load resource"];
-const NOTHING: Vec<String> = Vec::new();
 
 #[test]
-fn a_page_outlives_its_agent() {
-    let mut agent = server(&json!({})).unwrap();
-    register(&agent.http, "n1", "critical", "what it last said").unwrap();
-    let browser = Browser::start().unwrap();
-    browser.open(&agent.http, "/ui/dc1/nodes/n1").unwrap();
-    browser.sees(&["what it last said"]).unwrap();
-    agent.kill().unwrap();
-    browser.sees(&["connection lost", "The agent is not responding.", "Last updated", "what it last said"]).unwrap();
-    assert_eq!(browser.accessibility_problems().unwrap(), NOTHING);
-    agent.restart().unwrap();
-    browser.sees(&["● live", "what it last said"]).unwrap();
-    browser.wait("return !document.body.innerText.includes('not responding')").unwrap();
-    browser.ends_well(&agent.http, FAILED).unwrap();
+fn a_page_outlives_its_agent() -> Result<()> {
+    let mut agent = with_ui().start_server()?;
+    register(&agent.http, "n1", "critical", "what it last said")?;
+    let browser = Browser::start()?;
+    browser.sees_at(&agent.http, "/ui/dc1/nodes/n1", &["what it last said"])?;
+    agent.kill()?;
+    browser.sees(&["connection lost", "The agent is not responding.", "Last updated", "what it last said"])?;
+    browser.is_accessible()?;
+    agent.restart()?;
+    browser.sees(&["● live", "what it last said"])?;
+    browser.wait("return !document.body.innerText.includes('not responding')")?;
+    browser.ends_well(&agent.http, FAILED)
 }
 
 #[test]
-fn a_slow_agent_is_waited_for() {
-    let mut agent = server(&json!({})).unwrap();
-    let browser = Browser::start().unwrap();
-    browser.open(&agent.http, "/ui/dc1/nodes").unwrap();
-    browser.sees(&["1 node"]).unwrap();
-    agent.pause().unwrap();
-    browser.click("Overview").unwrap();
-    browser.wait("return document.querySelector('.outline') !== null").unwrap();
-    browser.sees(&["Still waiting for Overview", "Cancel"]).unwrap();
-    assert_eq!(browser.accessibility_problems().unwrap(), NOTHING);
-    browser.click("Cancel").unwrap();
-    browser.wait("return location.pathname.endsWith('/nodes')").unwrap();
-    agent.resume().unwrap();
-    browser.sees(&["1 node", "lictor-1"]).unwrap();
-    browser.ends_well(&agent.http, &[]).unwrap();
+fn a_slow_agent_is_waited_for() -> Result<()> {
+    let mut agent = with_ui().start_server()?;
+    let browser = Browser::start()?;
+    browser.sees_at(&agent.http, "/ui/dc1/nodes", &["1 node"])?;
+    agent.pause()?;
+    browser.click("Overview")?;
+    browser.wait("return document.querySelector('.outline') !== null")?;
+    browser.sees(&["Still waiting for Overview", "Cancel"])?;
+    browser.is_accessible()?;
+    browser.click("Cancel")?;
+    browser.wait("return location.pathname.endsWith('/nodes')")?;
+    agent.resume()?;
+    browser.sees(&["1 node", "lictor-1"])?;
+    browser.ends_well(&agent.http, &[])
 }
 
 #[test]
-fn a_slow_answer_does_not_hold_back_the_next_change() {
+fn a_slow_answer_does_not_hold_back_the_next_change() -> Result<()> {
     /// Ten times this is longer than [`Browser::sees`] waits.
     const SLOW: Duration = Duration::from_secs(5);
-    let mut agent = server(&json!({})).unwrap();
-    register(&agent.http, "n1", "passing", "").unwrap();
-    let browser = Browser::start().unwrap();
-    browser.open(&agent.http, "/ui/dc1/nodes").unwrap();
-    browser.sees(&["2 nodes"]).unwrap();
-    agent.pause().unwrap();
-    browser.click("Overview").unwrap();
+    let mut agent = with_ui().start_server()?;
+    register(&agent.http, "n1", "passing", "")?;
+    let browser = Browser::start()?;
+    browser.sees_at(&agent.http, "/ui/dc1/nodes", &["2 nodes"])?;
+    agent.pause()?;
+    browser.click("Overview")?;
     thread::sleep(SLOW);
-    agent.resume().unwrap();
-    browser.sees(&["All checks pass."]).unwrap();
-    register(&agent.http, "n1", "critical", "refused").unwrap();
-    browser.sees(&["0 of 1 healthy", "refused"]).unwrap();
-    browser.ends_well(&agent.http, &[]).unwrap();
+    agent.resume()?;
+    browser.sees(&["All checks pass."])?;
+    register(&agent.http, "n1", "critical", "refused")?;
+    browser.sees(&["0 of 1 healthy", "refused"])?;
+    browser.ends_well(&agent.http, &[])
 }
 
 #[test]
-fn a_tab_that_was_hidden_is_out_of_date_until_its_agent_answers() {
+fn a_tab_that_was_hidden_is_out_of_date_until_its_agent_answers() -> Result<()> {
     /// Hides the tab, and notes when it ends its request. The headless browser has no tabs of its own.
     const HIDE: &str = "const { abort } = AbortController.prototype;
         AbortController.prototype.abort = function () { window.ended = true; abort.call(this); };
@@ -79,152 +77,134 @@ fn a_tab_that_was_hidden_is_out_of_date_until_its_agent_answers() {
         Date.now = () => now() + 3600_000;
         delete document.hidden;
         document.dispatchEvent(new Event('visibilitychange'))";
-    let mut agent = server(&json!({})).unwrap();
-    let browser = Browser::start().unwrap();
-    browser.open(&agent.http, "/ui/dc1/nodes").unwrap();
-    browser.sees(&["● live", "1 node"]).unwrap();
-    browser.run(HIDE).unwrap();
-    browser.wait("return window.ended").unwrap();
-    agent.pause().unwrap();
-    browser.run(SHOW_AN_HOUR_LATER).unwrap();
-    browser.sees(&["out of date", "Last updated 1 h"]).unwrap();
-    agent.resume().unwrap();
-    browser.sees(&["● live"]).unwrap();
-    browser.wait("return !document.body.innerText.includes('Last updated')").unwrap();
+    let mut agent = with_ui().start_server()?;
+    let browser = Browser::start()?;
+    browser.sees_at(&agent.http, "/ui/dc1/nodes", &["● live", "1 node"])?;
+    browser.run(HIDE)?;
+    browser.wait("return window.ended")?;
+    agent.pause()?;
+    browser.run(SHOW_AN_HOUR_LATER)?;
+    browser.sees(&["out of date", "Last updated 1 h"])?;
+    agent.resume()?;
+    browser.sees(&["● live"])?;
+    browser.wait("return !document.body.innerText.includes('Last updated')")?;
 
     // A search keeps the old content until its own answer arrives.
-    agent.pause().unwrap();
-    browser.run(SHOW_AN_HOUR_LATER).unwrap();
-    browser.fill("main input[type=search]", "lictor").unwrap();
-    browser.wait("return location.search.includes('lictor')").unwrap();
-    browser.sees(&["out of date", "Last updated 1 h"]).unwrap();
-    agent.resume().unwrap();
-    browser.sees(&["● live"]).unwrap();
-    browser.ends_well(&agent.http, &[]).unwrap();
+    agent.pause()?;
+    browser.run(SHOW_AN_HOUR_LATER)?;
+    browser.fill("main input[type=search]", "lictor")?;
+    browser.wait("return location.search.includes('lictor')")?;
+    browser.sees(&["out of date", "Last updated 1 h"])?;
+    agent.resume()?;
+    browser.sees(&["● live"])?;
+    browser.ends_well(&agent.http, &[])
 }
 
 /// A machine that hangs or loses its power does not close its connections.
 #[test]
 #[ignore = "it waits for more than a minute"]
-fn a_page_is_not_live_for_ever_if_its_agent_is_silent() {
+fn a_page_is_not_live_for_ever_if_its_agent_is_silent() -> Result<()> {
     /// The limit of a request in `api.js`, and time for a busy machine.
     const LIMIT: Duration = Duration::from_secs(70 + 30);
-    let mut agent = server(&json!({})).unwrap();
-    register(&agent.http, "n1", "passing", "").unwrap();
-    let browser = Browser::start().unwrap();
-    browser.open(&agent.http, "/ui/dc1/overview").unwrap();
-    browser.sees(&["● live", "All checks pass."]).unwrap();
-    agent.pause().unwrap();
-    wait::until("the page to give up", LIMIT, || browser.sees(&["connection lost", "Last updated"])).unwrap();
-    agent.resume().unwrap();
-    browser.sees(&["● live"]).unwrap();
-    register(&agent.http, "n1", "critical", "refused").unwrap();
-    browser.sees(&["0 of 1 healthy", "refused"]).unwrap();
-    browser.ends_well(&agent.http, FAILED).unwrap();
+    let mut agent = with_ui().start_server()?;
+    register(&agent.http, "n1", "passing", "")?;
+    let browser = Browser::start()?;
+    browser.sees_at(&agent.http, "/ui/dc1/overview", &["● live", "All checks pass."])?;
+    agent.pause()?;
+    wait::until("the page to give up", LIMIT, || browser.sees(&["connection lost", "Last updated"]))?;
+    agent.resume()?;
+    browser.sees(&["● live"])?;
+    register(&agent.http, "n1", "critical", "refused")?;
+    browser.sees(&["0 of 1 healthy", "refused"])?;
+    browser.ends_well(&agent.http, FAILED)
 }
 
 #[test]
 #[ignore = "it takes half a minute or more"]
-fn too_many_connections_are_named() {
+fn too_many_connections_are_named() -> Result<()> {
     const MOST: usize = 12;
-    let mut agent = server(&json!({"limits": {"http_max_conns_per_client": MOST}})).unwrap();
-    let browser = Browser::start().unwrap();
-    browser.open(&agent.http, "/ui/dc1/nodes").unwrap();
-    browser.sees(&["1 node", "live"]).unwrap();
+    let mut agent = with_ui().settings(json!({"limits": {"http_max_conns_per_client": MOST}})).start_server()?;
+    let browser = Browser::start()?;
+    browser.sees_at(&agent.http, "/ui/dc1/nodes", &["1 node", "live"])?;
     let connect = |is_on: bool| {
         let conditions = json!({"offline": !is_on, "latency": 0, "downloadThroughput": -1, "uploadThroughput": -1});
-        browser.develop("Network.emulateNetworkConditions", &conditions).unwrap();
+        browser.develop("Network.emulateNetworkConditions", &conditions)
     };
-    browser.develop("Network.enable", &json!({})).unwrap();
+    browser.develop("Network.enable", &json!({}))?;
     // While the page is offline, other clients take all connections.
-    connect(false);
-    agent.kill().unwrap();
-    agent.restart().unwrap();
-    agent.ready().unwrap();
+    connect(false)?;
+    agent.kill()?;
+    agent.restart()?;
+    agent.ready()?;
     let held: Vec<TcpStream> = (0..MOST).map(|_| TcpStream::connect(agent.http.address()).unwrap()).collect();
-    connect(true);
-    browser.sees(&["http_max_conns_per_client", "lictor-1"]).unwrap();
-    assert_eq!(browser.accessibility_problems().unwrap(), NOTHING);
+    connect(true)?;
+    browser.sees(&["http_max_conns_per_client", "lictor-1"])?;
+    browser.is_accessible()?;
     drop(held);
     // The page tries again after half a minute.
-    wait::until("the connection", START_TIMEOUT, || {
-        let page = browser.text()?;
-        wait::check(page.contains("● live"), || page)
-    })
-    .unwrap();
-    browser.ends_well(&agent.http, FAILED).unwrap();
+    wait::until("the connection", START_TIMEOUT, || has(&browser.text()?, "● live"))?;
+    browser.ends_well(&agent.http, FAILED)
 }
 
 #[test]
-fn without_a_leader_pages_only_show() {
-    let network = Network::free().unwrap();
-    let start = |host| Agent::start(network, host, Program::Lictor, Role::Server(3), &json!({"ui": true})).unwrap();
-    let mut agents = [1, 2, 3].map(start);
-    agents.iter_mut().for_each(|agent| agent.ready().unwrap());
-    let http = agents[0].http.clone();
-    register(&http, "n1", "critical", "what it last said").unwrap();
-    http.put("/v1/kv/a", "1").unwrap();
-    agents[1..].iter_mut().for_each(|agent| agent.kill().unwrap());
+fn without_a_leader_pages_only_show() -> Result<()> {
+    let mut cluster = with_ui().servers(3).start()?;
+    let http = cluster.servers[0].http.clone();
+    register(&http, "n1", "critical", "what it last said")?;
+    http.put("/v1/kv/a", "1")?;
+    cluster.servers[1..].iter_mut().try_for_each(Agent::kill)?;
     wait::until("the end of the leader", START_TIMEOUT, || {
         let leader = http.get("/v1/status/leader")?;
         wait::check(leader == json!(""), || leader.to_string())
-    })
-    .unwrap();
-    let browser = Browser::start().unwrap();
+    })?;
+    let browser = Browser::start()?;
     for (path, texts, button) in
         [("nodes/n1", &["what it last said"][..], "Deregister"), ("kv", &["1 byte"], "Import…")]
     {
-        browser.open(&http, &format!("/ui/dc1/{path}")).unwrap();
-        browser
-            .sees(&["No leader since", "No answer: lictor-2, lictor-3.", "How to recover", "Last updated"])
-            .unwrap_or_else(|error| panic!("{path}: {error}"));
+        let everywhere = ["No leader since", "No answer: lictor-2, lictor-3.", "How to recover", "Last updated"];
+        browser.sees_at(&http, &format!("/ui/dc1/{path}"), &everywhere)?;
         browser.sees(texts).unwrap_or_else(|error| panic!("{path}: {error}"));
         let disabled = format!(
             "return [...document.querySelectorAll('button')].find((one) => one.textContent === '{button}')?.disabled"
         );
-        browser.wait(&disabled).unwrap();
+        browser.wait(&disabled)?;
     }
-    assert_eq!(browser.accessibility_problems().unwrap(), NOTHING);
-    browser.open(&http, "/ui/dc1/overview").unwrap();
-    browser.sees(&["No leader since", "what it last said", "no answer"]).unwrap();
-    agents[1..].iter_mut().for_each(|agent| agent.restart().unwrap());
-    agents[0].ready().unwrap();
-    browser.open(&http, "/ui/dc1/nodes").unwrap();
-    browser.sees(&["★ leader", "● live"]).unwrap();
-    browser.wait("return !document.body.innerText.includes('No leader')").unwrap();
-    browser.ends_well(&http, FAILED).unwrap();
+    browser.is_accessible()?;
+    browser.sees_at(&http, "/ui/dc1/overview", &["No leader since", "what it last said", "no answer"])?;
+    cluster.servers[1..].iter_mut().try_for_each(Agent::restart)?;
+    cluster.servers[0].ready()?;
+    browser.sees_at(&http, "/ui/dc1/nodes", &["★ leader", "● live"])?;
+    browser.wait("return !document.body.innerText.includes('No leader')")?;
+    browser.ends_well(&http, FAILED)
 }
 
 #[test]
-fn without_servers_members_are_shown() {
-    let network = Network::free().unwrap();
-    let browser = Browser::start().unwrap();
+fn without_servers_members_are_shown() -> Result<()> {
+    let network = Network::free()?;
+    let browser = Browser::start()?;
     // A client whose servers have not started, and a pool that never has any.
     for (settings, host) in [(json!({}), 3), (json!({"serf_only": true}), 1)] {
         let settings = json!({"ui": true, "lictor": settings});
-        let start = |host| Agent::start(network, host, Program::Lictor, Role::Client(1), &settings).unwrap();
-        let agents = [host, 2].map(start);
+        let start = |host| Agent::start(network, host, Program::Lictor, Role::Client(1), &settings);
+        let agents = [start(host)?, start(2)?];
         let http = &agents[0].http;
-        wait::until("the agent", START_TIMEOUT, || http.get("/v1/agent/members")).unwrap();
-        browser.open(http, "/ui/dc1/nodes").unwrap();
-        browser.sees(&["knows no servers", &agents[0].name, "alive"]).unwrap();
+        wait::until("the agent", START_TIMEOUT, || http.get("/v1/agent/members"))?;
+        browser.sees_at(http, "/ui/dc1/nodes", &["knows no servers", &agents[0].name, "alive"])?;
         if host == 1 {
-            browser.sees(&["lictor-2"]).unwrap();
+            browser.sees(&["lictor-2"])?;
         }
-        assert_eq!(browser.accessibility_problems().unwrap(), NOTHING);
-        browser.ends_well(http, FAILED).unwrap();
+        browser.is_accessible()?;
+        browser.ends_well(http, FAILED)?;
     }
+    Ok(())
 }
 
 #[test]
-fn behind_consuls_servers_only_the_history_is_missing() {
-    let network = Network::free().unwrap();
-    let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({})).unwrap();
-    server.ready().unwrap();
-    let mut agent = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({"ui": true})).unwrap();
-    agent.ready().unwrap();
-    register(&agent.http, "n1", "critical", "refused").unwrap();
-    let browser = Browser::start().unwrap();
+fn behind_consuls_servers_only_the_history_is_missing() -> Result<()> {
+    let mut cluster = Cluster::plain().program(Program::Consul).start()?;
+    let http = &cluster.add_client(Program::Lictor, &json!({"ui": true}))?.http;
+    register(http, "n1", "critical", "refused")?;
+    let browser = Browser::start()?;
     for (path, texts) in [
         ("overview", &["HTTP check", "refused", "history is not available"][..]),
         ("services", &["web", "0 of 1 healthy", "history is not available"]),
@@ -235,20 +215,19 @@ fn behind_consuls_servers_only_the_history_is_missing() {
         ("kv", &["There are no keys"]),
         ("search?filter=web", &["web", "0 of 1 healthy"]),
     ] {
-        browser.open(&agent.http, &format!("/ui/dc1/{path}")).unwrap();
-        browser.sees(texts).unwrap_or_else(|error| panic!("{path}: {error}"));
+        browser.sees_at(http, &format!("/ui/dc1/{path}"), texts)?;
     }
     // Changes also go through Consul's servers.
-    browser.open(&agent.http, "/ui/dc1/nodes/n1").unwrap();
-    browser.confirm("Deregister").unwrap();
-    browser.sees(&["n1 is not in the catalog"]).unwrap();
-    browser.ends_well(&agent.http, FAILED).unwrap();
+    browser.open(http, "/ui/dc1/nodes/n1")?;
+    browser.confirm("Deregister")?;
+    browser.sees(&["n1 is not in the catalog"])?;
+    browser.ends_well(http, FAILED)
 }
 
 /// Hostile texts: markup, the end of an attribute, a reversal of the writing direction, and a text that is too long.
 #[test]
-fn texts_of_others_stay_texts() {
-    let agent = server(&json!({})).unwrap();
+fn texts_of_others_stay_texts() -> Result<()> {
+    let agent = with_ui().start_server()?;
     let http = &agent.http;
     let long = "w".repeat(4096);
     let hostile =
@@ -262,13 +241,13 @@ fn texts_of_others_stay_texts() {
             "Status": "critical", "Output": text,
         });
         let body = json!({"Node": "n1", "Address": "10.0.0.1", "Service": service, "Check": check});
-        http.put("/v1/catalog/register", &body.to_string()).unwrap();
+        http.put("/v1/catalog/register", &body.to_string())?;
         let operation = json!([{"KV": {"Verb": "set", "Key": format!("k{number} {text}"), "Value": ""}}]);
-        http.put("/v1/txn", &operation.to_string()).unwrap();
+        http.put("/v1/txn", &operation.to_string())?;
     }
-    wait_for_history(http, "service=s4").unwrap();
-    let browser = Browser::start().unwrap();
-    browser.resize(320, 900).unwrap();
+    wait_for_history(http, "service=s4")?;
+    let browser = Browser::start()?;
+    browser.resize(320, 900)?;
     for path in [
         "overview",
         "services",
@@ -277,27 +256,26 @@ fn texts_of_others_stay_texts() {
         "kv",
         "search?filter=alert",
     ] {
-        browser.open(http, &format!("/ui/dc1/{path}")).unwrap();
-        browser.sees(&["alert(1)"]).unwrap_or_else(|error| panic!("{path}: {error}"));
-        let page = browser.text().unwrap();
+        browser.sees_at(http, &format!("/ui/dc1/{path}"), &["alert(1)"])?;
+        let page = browser.text()?;
         assert!(!page.contains(['\u{202e}', '\u{7}']), "{path}");
         // The page does not scroll sideways, and no text has added elements to it.
         let odd = "return [document.documentElement.scrollWidth > innerWidth, document.querySelectorAll('body script, img, iframe, [onmouseover], [href^=javascript]').length]";
-        assert_eq!(browser.run(odd).unwrap(), json!([false, 0]), "{path}");
+        assert_eq!(browser.run(odd)?, json!([false, 0]), "{path}");
     }
-    browser.ends_well(http, &[]).unwrap();
+    browser.ends_well(http, &[])
 }
 
 /// Scripts of another site must not change anything, even if the browser can reach the agent.
 #[test]
-fn other_sites_change_nothing() {
-    let agent = server(&json!({})).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("index.html"), "<title>another site</title>").unwrap();
-    let site = server(&json!({"ui_dir": folder.path()})).unwrap();
-    let browser = Browser::start().unwrap();
-    browser.open(&site.http, "/ui/").unwrap();
-    assert_eq!(browser.run("return document.title").unwrap(), json!("another site"));
+fn other_sites_change_nothing() -> Result<()> {
+    let agent = with_ui().start_server()?;
+    let folder = tempfile::tempdir()?;
+    fs::write(folder.path().join("index.html"), "<title>another site</title>")?;
+    let site = with_ui().settings(json!({"ui_dir": folder.path()})).start_server()?;
+    let browser = Browser::start()?;
+    browser.open(&site.http, "/ui/")?;
+    assert_eq!(browser.run("return document.title")?, json!("another site"));
     let script = format!(
         "const done = arguments[0];
          const ask = (path, options) => fetch('http://{}/v1/' + path, options).then(({{ type }}) => type, () => 'refused');
@@ -311,7 +289,8 @@ fn other_sites_change_nothing() {
     );
     // The browser sends the first request, but does not let the site read the answer. It refuses the others, which need
     // the agent's permission.
-    assert_eq!(browser.run_async(&script).unwrap(), json!(["opaque", "refused", "refused", "refused"]));
-    assert_eq!(agent.http.get("/v1/query").unwrap(), Value::Array(Vec::new()));
-    assert_eq!(agent.http.ask("/v1/kv/a").unwrap().status, 404);
+    assert_eq!(browser.run_async(&script)?, json!(["opaque", "refused", "refused", "refused"]));
+    assert_eq!(agent.http.get("/v1/query")?, Value::Array(Vec::new()));
+    assert_eq!(agent.http.ask("/v1/kv/a")?.status, 404);
+    Ok(())
 }

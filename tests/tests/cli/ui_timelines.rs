@@ -2,7 +2,7 @@
 
 use agent_tests::{
     Result,
-    browser::{Browser, server},
+    browser::{Browser, with_ui},
     http::Client,
 };
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ fn shows(browser: &Browser, selector: &str, texts: Value) -> Result<()> {
 
 #[test]
 fn lists_compare_availability_and_the_history_has_its_filters_in_the_address() -> Result<()> {
-    let agent = server(&json!({}))?;
+    let agent = with_ui().start_server()?;
     let http = &agent.http;
     let browser = Browser::start()?;
     let open = |page: &str| browser.open(http, &format!("/ui/dc1/{page}"));
