@@ -20,9 +20,10 @@ use rustix::{
     process::{Pid, Signal, geteuid, kill_process},
     thread::{LinkNameSpaceType, move_into_link_name_space},
 };
+use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{Result, http::Client, process::Process, skip, wait};
+use crate::{Result, cli::output, http::Client, process::Process, skip, wait};
 
 /// Time after which a namespace ends, even if the test was killed.
 pub(crate) const LIFE: Duration = Duration::from_secs(300);
@@ -85,11 +86,11 @@ impl Switch {
         let plug = format!(
             "ip link add port{port} type veth peer name eth0 netns {id} && ip link set port{port} master switch up"
         );
-        done(enter(self.holder.id(), &["--net"], "sh").args(["-c", &plug]))?;
+        output(enter(self.holder.id(), &["--net"], "sh").args(["-c", &plug]))?;
         let network = File::open(format!("/proc/{id}/ns/net"))?;
         let host = Host { address, opt, holder, network, syslog };
         let own = format!("ip link set lo up && ip address add {address}/24 dev eth0 && ip link set eth0 up");
-        done(host.command("sh").args(["-c", &own]))?;
+        output(host.command("sh").args(["-c", &own]))?;
         Ok(host)
     }
 }
@@ -98,6 +99,15 @@ impl Host {
     /// A command that will run on this host.
     pub fn command(&self, program: impl AsRef<Path>) -> Command {
         enter(self.holder.id(), &["--net", "--mount"], program)
+    }
+
+    /// A command that will run `program` as the agent `name` on this host's address, with more `settings`.
+    pub fn agent(&self, program: &Path, name: &str, settings: &Value) -> Result<Command> {
+        fs::write(self.opt.join("agent.json"), settings.to_string())?;
+        let mut command = self.command(fs::canonicalize(program)?);
+        command.args(["agent", "-data-dir=/opt/data", "-config-file=/opt/agent.json", &format!("-node={name}")]);
+        command.args([format!("-bind={}", self.address), format!("-client={}", self.address)]);
+        Ok(command)
     }
 
     /// Runs `work` in this host's network.
@@ -117,6 +127,14 @@ impl Host {
     pub fn until<T: Send>(&self, what: &str, limit: Duration, look: impl Fn(&Client) -> Result<T> + Send) -> Result<T> {
         let http = Client::new(SocketAddr::new(self.address.into(), 8500));
         self.inside(move || wait::until(what, limit, || look(&http)))
+    }
+
+    /// Waits until this host's agent knows a leader, and returns that one's address.
+    pub fn leader(&self, limit: Duration) -> Result<String> {
+        self.until("a leader", limit, |http| {
+            let leader = http.get("/v1/status/leader")?;
+            Ok(leader.as_str().filter(|leader| !leader.is_empty()).ok_or("nobody leads")?.to_owned())
+        })
     }
 
     /// What the host's syslog has received since the last call.
@@ -185,10 +203,4 @@ pub fn enter(holder: u32, kinds: &[&str], program: impl AsRef<Path>) -> Command 
     let mut command = Command::new("nsenter");
     command.arg(format!("--target={holder}")).args(kinds).arg(program.as_ref());
     command
-}
-
-fn done(command: &mut Command) -> Result<()> {
-    let output = command.output()?;
-    let why = || format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)).into();
-    if output.status.success() { Ok(()) } else { Err(why()) }
 }

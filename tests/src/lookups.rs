@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Result,
+    cli::output,
     hostile::spoil,
     hosts::{Host, Switch},
     http::text,
@@ -109,14 +110,9 @@ pub fn host(switch: &Switch, number: u8) -> Result<Host> {
     Ok(host)
 }
 
-/// Runs a script on a host, and returns what it prints.
-///
-/// # Errors
-/// When one of its commands fails.
+/// Runs a script on a host, and returns what it prints. All its commands must succeed.
 pub fn shell(host: &Host, script: &str) -> Result<String> {
-    let output = host.command("sh").args(["-ec", script]).output()?;
-    wait::check(output.status.success(), || format!("{script}: {output:?}"))?;
-    Ok(String::from_utf8(output.stdout)?)
+    output(host.command("sh").args(["-ec", script]))
 }
 
 /// Starts a web server on port 80 of all addresses. Its response has the address that was reached, and the request.
@@ -262,10 +258,7 @@ impl Subject<'_> {
     }
 
     fn start(self, host: &Host, checks: &[Value]) -> Result<Process> {
-        let settings = json!({"bind_addr": host.address, "client_addr": host.address, "checks": checks});
-        fs::write(host.opt.join("agent.json"), settings.to_string())?;
-        let mut command = host.command(self.program);
-        command.args(["agent", "-node=here", "-data-dir=/opt/data", "-config-file=/opt/agent.json"]);
+        let mut command = host.agent(self.program, "here", &json!({"checks": checks}))?;
         // The number of threads must not depend on the machine.
         command.env("LICTOR_RESOLVER", self.resolver).env("TOKIO_WORKER_THREADS", "2");
         Process::start("agent", command, &host.opt.join("log"))

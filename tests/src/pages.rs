@@ -9,7 +9,7 @@ use std::{
     net::Ipv4Addr,
     os::unix::fs::PermissionsExt as _,
     path::PathBuf,
-    process::{Command, Output},
+    process::Command,
     time::{Duration, Instant},
 };
 
@@ -18,6 +18,7 @@ use rustix::process::Signal;
 
 use crate::{
     Result,
+    cli::Outcome,
     hosts::{Host, Switch},
     peers::root,
     process::Process,
@@ -365,23 +366,19 @@ impl Machine {
         command
     }
 
-    /// Runs a command. Returns whether it succeeded, and what it printed.
-    fn output(&self, text: &str) -> Result<(bool, String, String)> {
-        let Output { status, stdout, stderr } = self.command(text).output()?;
-        let [out, err] = [stdout, stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-        Ok((status.success(), out, err))
+    fn outcome(&self, text: &str) -> Result<Outcome> {
+        Outcome::of(&mut self.command(text))
     }
 
     fn run(&mut self, text: &str) -> Result<()> {
         if let Some((name, _)) = text.strip_prefix("export ").and_then(|rest| rest.split_once("=$(")) {
             // Later commands get the value, so that the command in it runs only once.
-            let (_, value, err) = self.output(&format!("{text}\nprintf %s \"${name}\""))?;
+            let Outcome { out: value, err, .. } = self.outcome(&format!("{text}\nprintf %s \"${name}\""))?;
             wait::check(!value.is_empty(), || format!("{name} is empty: {err}"))?;
             self.exports += &format!("export {name}='{}'\n", value.replace('\'', r"'\''"));
             return Ok(());
         }
-        let (succeeded, out, err) = self.output(text)?;
-        wait::check(succeeded, || format!("{out}{err}"))?;
+        self.outcome(text)?.success()?;
         if text.starts_with("export ") || is_change_of_directory(text) {
             self.exports += &format!("{text}\n");
         }
@@ -390,15 +387,14 @@ impl Machine {
 
     fn shows(&mut self, text: &str, is_right: impl Fn(&str) -> bool) -> Result<()> {
         wait::until("the right output", STEP_TIMEOUT, || {
-            let (succeeded, out, err) = self.output(text)?;
-            wait::check(succeeded && is_right(out.trim()), || format!("{out}{err}"))
+            let outcome = self.outcome(text)?.success()?;
+            wait::check(is_right(outcome.out.trim()), || outcome.text())
         })
     }
 
     fn prints(&mut self, text: &str, lines: &str, limit: Duration) -> Result<()> {
         wait::until("the output on the page", limit, || {
-            let (_, out, err) = self.output(text)?;
-            let printed = out + &err;
+            let printed = self.outcome(text)?.text();
             has_lines(&printed, lines)?;
             println!("{}$ {text}\n{printed}", self.name);
             Ok(())
@@ -406,10 +402,9 @@ impl Machine {
     }
 
     fn prints_at_once(&mut self, text: &str, lines: &str) -> Result<()> {
-        let (succeeded, out, err) = self.output(text)?;
+        let Outcome { out, err, .. } = self.outcome(text)?.success()?;
         let printed = err + &out;
         println!("{}$ {text}\n{printed}", self.name);
-        wait::check(succeeded, || printed.clone())?;
         has_lines(&printed, lines)
     }
 

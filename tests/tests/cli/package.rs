@@ -6,11 +6,11 @@ mod differences;
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::{Command, Output, Stdio},
+    process::Command,
     sync::OnceLock,
 };
 
-use agent_tests::{Result, peers, xtask};
+use agent_tests::{Result, cli::output, peers, xtask};
 use tempfile::TempDir;
 
 /// The release with a package of Consul 1.8.7.
@@ -35,12 +35,8 @@ impl System {
     /// Runs a command in the system, and returns what it prints.
     fn run(&self, line: &str) -> Result<String> {
         let mut command = Command::new("chroot");
-        command.arg(self.0.path()).args([
-            "env",
-            "-i",
-            "PATH=/usr/sbin:/usr/bin:/sbin:/bin",
-            "DEBIAN_FRONTEND=noninteractive",
-        ]);
+        command.arg(self.0.path()).args(["env", "-i"]);
+        command.args(["PATH=/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive"]);
         output(command.args(["sh", "-c", line]))
     }
 
@@ -59,12 +55,6 @@ impl System {
     fn has(&self, paths: &[&'static str]) -> Vec<&'static str> {
         paths.iter().copied().filter(|path| self.0.path().join(path).exists()).collect()
     }
-}
-
-fn output(command: &mut Command) -> Result<String> {
-    let Output { status, stdout, stderr } = command.stdin(Stdio::null()).output()?;
-    let [stdout, stderr] = [stdout, stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-    if status.success() { Ok(stdout) } else { Err(format!("{command:?}: {stdout}{stderr}").into()) }
 }
 
 /// Packs a program, or builds it first. Returns the Debian package.

@@ -6,7 +6,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use agent_tests::{Result, scenario::join, subject::Program, xtask};
+use agent_tests::{Result, cli::output, scenario::join, subject::Program, xtask};
 
 /// The archives in our packages, the program in each, and its emulator.
 const WHOLE: [(&str, &str, &str); 2] = [
@@ -42,27 +42,18 @@ fn packed_programs_work_on_other_processors() {
 
 /// Returns the folder with the packages.
 fn pack(arguments: &[&str]) -> Result<String> {
-    let build = xtask::command().arg("package").args(arguments).stderr(Stdio::inherit()).output()?;
-    if !build.status.success() {
-        return Err(format!("package {arguments:?}: {}", build.status).into());
-    }
-    Ok(String::from_utf8(build.stdout)?.trim().to_owned())
+    let folder = output(xtask::command().arg("package").args(arguments).stderr(Stdio::inherit()))?;
+    Ok(folder.trim().to_owned())
 }
 
 fn works(packages: &str, (archive, path, emulator): (&str, &str, &str)) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let unpack = format!("tar -xzf {packages}/{archive} && mv {path} program");
-    succeeds(Command::new("sh").args(["-c", &unpack]).current_dir(folder.path()))?;
+    output(Command::new("sh").args(["-c", &unpack]).current_dir(folder.path()))?;
     let program = folder.path().join("start");
     fs::write(&program, format!("#!/bin/sh\nexec {emulator} {}/program \"$@\"\n", folder.path().display()))?;
     fs::set_permissions(&program, Permissions::from_mode(0o755))?;
     let mut test = Command::new(std::env::current_exe()?);
-    succeeds(
-        test.args(["--exact", "processors::a_client_works", "--ignored", "--nocapture"]).env("LICTOR_BIN", program),
-    )
-}
-
-fn succeeds(command: &mut Command) -> Result<()> {
-    let status = command.status()?;
-    if status.success() { Ok(()) } else { Err(format!("{command:?}: {status}").into()) }
+    test.args(["--exact", "processors::a_client_works", "--ignored", "--nocapture"]).env("LICTOR_BIN", program);
+    output(&mut test).map(drop)
 }

@@ -20,7 +20,7 @@ use agent_tests::{
     subject::Program,
     wait,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The folder with RabbitMQ's own commands.
 const SCRIPTS: &str = "lib/rabbitmq/bin";
@@ -43,17 +43,13 @@ impl Node {
     fn start(switch: &Switch, number: u8, programs: &Path) -> Result<Self> {
         let host = switch.host(Ipv4Addr::new(10, 0, 0, number))?;
         let address = host.address;
-        let mut agent = host.command(fs::canonicalize(Program::Lictor.program()?)?);
-        agent.args(["agent", &format!("-node=n{number}"), &format!("-bind={address}"), &format!("-client={address}")]);
-        agent.args(["-data-dir=/opt/agent", "-retry-join=10.0.0.1", "-retry-interval=1s"]);
+        let mut agent = host.agent(&Program::Lictor.program()?, &format!("n{number}"), &json!({}))?;
+        agent.args(["-retry-join=10.0.0.1", "-retry-interval=1s"]);
         if number == 1 {
             agent.args(["-server", "-bootstrap-expect=1"]);
         }
         let agent = Process::start(&format!("agent {number}"), agent, &host.opt.join("agent.log"))?;
-        host.until("a leader", START, |http| {
-            let leader = http.get("/v1/status/leader")?;
-            wait::check(!leader.as_str().unwrap_or_default().is_empty(), || leader.to_string())
-        })?;
+        host.leader(START)?;
 
         let settings = format!(
             "listeners.tcp.1 = {address}:5672\n\
@@ -122,25 +118,23 @@ fn health(node: &Node) -> Result<Vec<(String, bool)>> {
 }
 
 #[test]
-fn nodes_find_each_other_in_the_catalog() {
-    let programs = clients::get("rabbitmq").unwrap();
-    let switch = Switch::new().unwrap();
+fn nodes_find_each_other_in_the_catalog() -> Result<()> {
+    let programs = clients::get("rabbitmq")?;
+    let switch = Switch::new()?;
     // They start at the same time. A lock in Consul lets one of them create the cluster.
-    let mut nodes: Vec<Node> = (1..=2).map(|number| Node::start(&switch, number, &programs).unwrap()).collect();
+    let mut nodes = [Node::start(&switch, 1, &programs)?, Node::start(&switch, 2, &programs)?];
     let state = |node: &Node, wanted: [bool; 2], limit| {
         let wanted = ["10.0.0.1", "10.0.0.2"].map(str::to_owned).into_iter().zip(wanted).collect::<Vec<_>>();
         wait::until("the state of both nodes", limit, || {
             let found = health(node)?;
             wait::check(found == wanted, || format!("{found:?}"))
         })
-        .unwrap();
     };
-    state(&nodes[0], [true, true], START);
+    state(&nodes[0], [true, true], START)?;
     wait::until("one cluster", START, || {
         let found = nodes[0].cluster(&programs)?;
         wait::check(found == ["rabbit@10.0.0.1", "rabbit@10.0.0.2"], || format!("{found:?}"))
-    })
-    .unwrap();
-    nodes[1].rabbit.kill().unwrap();
-    state(&nodes[0], [true, false], FAILURE);
+    })?;
+    nodes[1].rabbit.kill()?;
+    state(&nodes[0], [true, false], FAILURE)
 }

@@ -5,12 +5,13 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     os::unix::net::UnixDatagram,
     path::{Path, PathBuf},
-    process::{Command, Output},
+    process::Command,
     time::Duration,
 };
 
 use agent_tests::{
     Result,
+    cli::{Outcome, has, output},
     hosts::{Host, Switch},
     http::Client,
     peers::root,
@@ -113,7 +114,7 @@ impl Machine {
         fs::write(opt.join("sandbox.py"), include_str!("../../clients/sandbox.py"))?;
         // An ordinary user may not read the folder where the program was built.
         fs::copy(Program::Lictor.program()?, opt.join("lictor"))?;
-        succeeds(Command::new("chown").args(["-R", "65534"]).arg(opt))?;
+        output(Command::new("chown").args(["-R", "65534"]).arg(opt))?;
         // As systemd does, read the messages for the watchdog. The agent would block at a full socket.
         let socket = self.socket.try_clone()?;
         std::thread::spawn(move || while socket.recv(&mut [0; 4096]).is_ok() {});
@@ -136,7 +137,7 @@ impl Machine {
     fn reload(&self) -> Result<()> {
         let id = self.agent.as_ref().ok_or("no agent was started")?.id();
         let line = Self::line("ExecReload", "")?.replace("$MAINPID", &id.to_string());
-        succeeds(Command::new("sh").args(["-c", &line])).map(drop)
+        output(Command::new("sh").args(["-c", &line])).map(drop)
     }
 }
 
@@ -185,11 +186,11 @@ fn alert_with_apprise(mut machine: Machine, services: &[&str]) -> Result<()> {
     fs::write(opt.join("etc/lictor/check.hcl"), r#"check { name = "smoke", tcp = "127.0.0.1:9", interval = "1s" }"#)?;
 
     fs::write(opt.join("hosts"), format!("127.0.0.1 localhost {}\n", SERVICE_HOSTS.join(" ")))?;
-    succeeds(machine.host.command("mount").args(["--bind", "/opt/hosts", "/etc/hosts"]))?;
+    output(machine.host.command("mount").args(["--bind", "/opt/hosts", "/etc/hosts"]))?;
     let mut mocks = machine.host.command("/usr/bin/python3");
     mocks.arg(root().join("tests/clients/notification_services.py")).arg("/opt").args(SERVICE_HOSTS);
     let mocks = Process::start("the services", mocks, &opt.join("services.log"))?;
-    let has = |service: &str, text: &str| {
+    let gets = |service: &str, text: &str| {
         wait::until(service, STEP_TIMEOUT, || {
             let received = fs::read_to_string(opt.join("received"))?;
             let is_it = |line: &str| line.starts_with(&service.to_lowercase()) && line.contains(text);
@@ -197,7 +198,7 @@ fn alert_with_apprise(mut machine: Machine, services: &[&str]) -> Result<()> {
             wait::check(received.lines().any(is_it), || format!("{received}{}", log()))
         })
     };
-    has("mocks", "ready")?;
+    gets("mocks", "ready")?;
     machine.env = &[
         ("PATH", "/opt/apprise/bin:/usr/sbin:/usr/bin"),
         ("PYTHONPATH", "/opt/apprise"),
@@ -207,7 +208,7 @@ fn alert_with_apprise(mut machine: Machine, services: &[&str]) -> Result<()> {
         ("no_proxy", "*"),
     ];
     machine.start_in_sandbox()?;
-    services.iter().try_for_each(|service| has(service, "smoke"))
+    services.iter().try_for_each(|service| gets(service, "smoke"))
 }
 
 #[test]
@@ -222,18 +223,12 @@ fn they_also_get_them_with_apprise_from_pypi() {
     let machine = Machine::new().unwrap();
     let target = machine.host.opt.join("apprise");
     let mut install = Command::new("python3");
-    if succeeds(install.args(["-m", "pip", "install", "apprise==2.4.0", "--target"]).arg(&target)).is_err() {
+    if output(install.args(["-m", "pip", "install", "apprise==2.4.0", "--target"]).arg(&target)).is_err() {
         skip::test("pip cannot install Apprise");
     }
     // The Python that has pip may be in a home directory.
     fs::write(target.join("bin/apprise"), "#!/usr/bin/python3\nfrom apprise.cli import main\nmain()\n").unwrap();
     alert_with_apprise(machine, &["email", "Telegram", "Discord", "Gotify", "Teams"]).unwrap();
-}
-
-fn succeeds(command: &mut Command) -> Result<String> {
-    let Output { status, stdout, stderr } = command.output()?;
-    let text = [stdout, stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
-    if status.success() { Ok(text) } else { Err(format!("{command:?}: {text}").into()) }
 }
 
 #[test]
@@ -262,10 +257,7 @@ fn systemd_can_open_the_ports() {
     web.start("systemd-socket-activate --listen=127.0.0.1:8500 --fdname=http -E NOTIFY_SOCKET").unwrap();
     names.start("systemd-socket-activate --datagram --listen=127.0.0.1:53 --fdname=dns -E NOTIFY_SOCKET").unwrap();
     let shows = |machine: &Machine, line: &str, words: &str| {
-        wait::until(line, STEP_TIMEOUT, || {
-            let text = succeeds(machine.host.command("sh").args(["-c", line]))?;
-            wait::check(text.contains(words), || text.clone())
-        })
+        wait::until(line, STEP_TIMEOUT, || has(&output(machine.host.command("sh").args(["-c", line]))?, words))
     };
     shows(&web, "curl --silent http://127.0.0.1:8500/v1/status/leader", "10.0.0.1:8300").unwrap();
     shows(&names, "dig +short @127.0.0.1 consul.service.consul", "10.0.0.1").unwrap();
@@ -284,7 +276,8 @@ fn the_units_are_valid_and_safe() {
                 fs::write(folder.path().join(name), text.replace("/usr/bin/lictor", "/bin/true")).unwrap();
                 folder.path().join(name)
             });
-    let said = succeeds(Command::new("systemd-analyze").args(["verify", "--man=no"]).args(&units)).unwrap();
+    let verified = Outcome::of(Command::new("systemd-analyze").args(["verify", "--man=no"]).args(&units)).unwrap();
+    let said = verified.success().unwrap().text();
     // It also names problems of this machine's own units.
     let ours: Vec<&str> = said.lines().filter(|line| line.contains("lictor")).collect();
     assert!(ours.is_empty(), "{ours:?}");
@@ -294,5 +287,5 @@ fn the_units_are_valid_and_safe() {
 
 fn rating(unit: &Path) -> Result<String> {
     let threshold = format!("--threshold={MOST_EXPOSED}");
-    succeeds(Command::new("systemd-analyze").args(["security", "--no-pager", "--offline=true", &threshold]).arg(unit))
+    output(Command::new("systemd-analyze").args(["security", "--no-pager", "--offline=true", &threshold]).arg(unit))
 }

@@ -12,12 +12,12 @@ use std::{
     net::{Ipv4Addr, TcpListener, UdpSocket},
     os::unix::fs::symlink,
     path::Path,
-    process::Output,
     time::Duration,
 };
 
 use agent_tests::{
     Result,
+    cli::Outcome,
     hosts::{Host, Switch},
     http::{Client, list},
     process::Process,
@@ -89,10 +89,8 @@ impl Machine {
     /// Waits until the log contains `words`.
     fn logs(&mut self, words: &str) -> Result<()> {
         let agent = self.agent()?;
-        wait::until(&format!("{words:?} in the log"), STEP_TIMEOUT, || {
-            agent.check_running()?;
-            wait::check(agent.log().contains(words), || agent.log())
-        })
+        agent.wait_for_log(words, STEP_TIMEOUT)?;
+        agent.check_running()
     }
 
     fn stop(&mut self, signal: Signal) -> Result<()> {
@@ -105,9 +103,8 @@ impl Machine {
 
     /// Runs `consul` with these arguments. Returns whether it succeeded, and everything that it printed.
     fn consul(&self, arguments: &str) -> Result<(bool, String)> {
-        let Output { status, stdout, stderr } =
-            self.host.command(&self.program).args(arguments.split_whitespace()).output()?;
-        Ok((status.success(), [stdout, stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat()))
+        let outcome = Outcome::of(self.host.command(&self.program).args(arguments.split_whitespace()))?;
+        Ok((outcome.code == 0, outcome.text()))
     }
 
     /// Waits until the member table has a line that begins with `member` and contains `words`.
@@ -134,24 +131,11 @@ impl Machine {
             Ok(Message::from_vec(&data[..len])?)
         })
     }
-
-    fn leader(&self) -> Result<String> {
-        self.host.until("a leader", STEP_TIMEOUT, |http| {
-            let leader = http.get("/v1/status/leader")?;
-            let leader = leader.as_str().unwrap_or_default().to_owned();
-            wait::check(!leader.is_empty(), || "nobody leads".into()).map(|()| leader)
-        })
-    }
 }
 
+/// Goes through all steps, and then names those that did not show what the tutorial promises.
 #[test]
-fn the_usual_walk_through_works() {
-    let wrong = walk().unwrap();
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
-/// Goes through all steps. Returns those that did not show what the tutorial promises.
-fn walk() -> Result<Vec<String>> {
+fn the_usual_walk_through_works() -> Result<()> {
     let switch = Switch::new()?;
     let folder = tempfile::tempdir()?;
     let program = folder.path().join("consul");
@@ -182,7 +166,8 @@ fn walk() -> Result<Vec<String>> {
         first.sees("consul-client01", &["alive", "3"])
     });
     step("3, server killed", without_its_server(&mut first, &client));
-    Ok(wrong)
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    Ok(())
 }
 
 /// Fails when something is not as the tutorial shows it.
@@ -202,7 +187,7 @@ fn by_file(machine: &mut Machine) -> Result<()> {
     });
     machine.write("server.json", &config.to_string())?;
     machine.start_just("-config-file=/opt/consul/server.json")?;
-    same(machine.leader()?, "192.168.2.213:8300".into())?;
+    same(machine.host.leader(STEP_TIMEOUT)?, "192.168.2.213:8300".into())?;
     machine.stop(Signal::TERM)?;
     let data = machine.host.opt.join("consul/data");
     fs::remove_dir_all(&data)?;
@@ -220,7 +205,7 @@ fn servers(first: &mut Machine, second: &mut Machine, third: &mut Machine) -> Re
     first.start("consul-server01", "-server -bootstrap -ui-dir=/opt/consul/web -disable-host-node-id")?;
     second.start("consul-server02", "-server -ui -disable-host-node-id")?;
     third.start("consul-server03", "-server -ui -disable-host-node-id")?;
-    same(first.leader()?, "192.168.2.210:8300".into())?;
+    same(first.host.leader(STEP_TIMEOUT)?, "192.168.2.210:8300".into())?;
     for (machine, name) in [(&first, "consul-server01"), (&second, "consul-server02"), (&third, "consul-server03")] {
         machine.sees(name, &["alive", "server"])?;
         let (_, table) = machine.consul(&format!("members --http-addr {}:8500", machine.address))?;

@@ -2,7 +2,6 @@
 //! in network namespaces, with the resolver of the packages.
 
 use std::{
-    fs,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket},
     sync::mpsc::{self, Receiver},
     thread,
@@ -37,13 +36,10 @@ fn start(host: &Host, name: &str, line: &str) -> Process {
     Process::start(name, command, &host.opt.join(name)).unwrap()
 }
 
-fn agent(host: &Host, mut settings: Value) -> Process {
-    settings["node_name"] = format!("node{}", host.address.octets()[3]).into();
-    (settings["bind_addr"], settings["client_addr"]) = (json!(host.address), json!(host.address));
-    fs::write(host.opt.join("agent.json"), settings.to_string()).unwrap();
-    let mut command = host.command(Program::Lictor.program().unwrap());
-    command.args(["agent", "-data-dir=/opt/data", "-config-file=/opt/agent.json"]).env("no_proxy", "*");
-    command.env("LICTOR_RESOLVER", "builtin");
+fn agent(host: &Host, settings: Value) -> Process {
+    let name = format!("node{}", host.address.octets()[3]);
+    let mut command = host.agent(&Program::Lictor.program().unwrap(), &name, &settings).unwrap();
+    command.env("no_proxy", "*").env("LICTOR_RESOLVER", "builtin");
     Process::start("agent", command, &host.opt.join("log")).unwrap()
 }
 

@@ -2,7 +2,6 @@
 //! a board.
 
 use std::{
-    fs,
     net::{Ipv4Addr, UdpSocket},
     time::Duration,
 };
@@ -10,6 +9,7 @@ use std::{
 use agent_embedded::mdns::{Announcement, QUESTION};
 use agent_tests::{
     Result,
+    cli::output,
     hosts::{Host, Switch},
     http::{list, text},
     process::Process,
@@ -31,20 +31,14 @@ struct Machine {
 }
 
 impl Machine {
-    fn start(switch: &Switch, number: u8, name: &str, program: Program, settings: Value) -> Result<Self> {
+    fn start(switch: &Switch, number: u8, name: &str, program: Program, mut settings: Value) -> Result<Self> {
         let host = switch.host(Ipv4Addr::new(10, 9, 0, number))?;
         // Consul does not say by which interface it asks, so the system must know one for the group.
-        let route = host.command("ip").args(["route", "add", "224.0.0.0/4", "dev", "eth0"]).status()?;
-        wait::check(route.success(), || format!("{route}"))?;
-        let mut all = json!({
-            "node_name": name, "bind_addr": host.address, "client_addr": host.address, "data_dir": "/opt/data",
-            "disable_update_check": true, "retry_interval": "2s", "retry_interval_wan": "2s",
-        });
-        all.as_object_mut().ok_or("a block")?.extend(settings.as_object().cloned().unwrap_or_default());
-        fs::write(host.opt.join("agent.json"), all.to_string())?;
-        let mut command = host.command(program.program()?);
-        command.args(["agent", "-config-file=/opt/agent.json"]);
-        let agent = Process::start(name, command, &host.opt.join("log"))?;
+        output(host.command("ip").args(["route", "add", "224.0.0.0/4", "dev", "eth0"]))?;
+        settings["disable_update_check"] = true.into();
+        settings["retry_interval"] = "2s".into();
+        settings["retry_interval_wan"] = "2s".into();
+        let agent = Process::start(name, host.agent(&program.program()?, name, &settings)?, &host.opt.join("log"))?;
         Ok(Machine { agent, host })
     }
 
@@ -79,7 +73,8 @@ impl Machine {
     }
 }
 
-fn find_each_other() -> Result<()> {
+#[test]
+fn agents_find_each_other_without_addresses() -> Result<()> {
     let switch = Switch::new()?;
     let start = |number, name, program, settings| Machine::start(&switch, number, name, program, settings);
     let announced = |datacenter: &str, number: u8| {
@@ -107,10 +102,4 @@ fn find_each_other() -> Result<()> {
         south.hears(Announcement { address, port: 8301, datacenter: Some(datacenter.as_bytes()) })?;
     }
     Ok(())
-}
-
-#[test]
-#[allow(clippy::unwrap_used, reason = "a test may panic")]
-fn agents_find_each_other_without_addresses() {
-    find_each_other().unwrap();
 }

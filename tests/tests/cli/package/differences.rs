@@ -1,8 +1,10 @@
 //! What differs between the packaged program and the debug build that all other tests run. `docs/tested.md` has the list.
 
-use std::{net::Ipv4Addr, os::unix::process::ExitStatusExt as _, thread, time::Duration};
+use std::{net::Ipv4Addr, os::unix::process::ExitStatusExt as _, time::Duration};
 
 use agent_tests::{
+    cli::{Outcome, is_refused},
+    faults::side_by_side,
     hosts::{Host, Switch},
     http::{Client, text},
     lookups::{Subject, first_result, shell},
@@ -83,11 +85,8 @@ fn values_of_all_sizes_survive_an_abort() -> Result<()> {
         let http = client();
         some.iter().try_for_each(|&len| http.put_bytes(&format!("/v1/kv/{len}"), &value(len)).map(drop))
     };
-    thread::scope(|scope| {
-        for some in lengths.chunks(30) {
-            scope.spawn(|| host.inside(|| write(some)).unwrap());
-        }
-    });
+    let shares = Vec::from_iter(lengths.chunks(30));
+    side_by_side(&shares, shares.len(), |some| host.inside(|| write(some)))?;
     server.signal(Signal::ABORT)?;
     assert_eq!(server.wait(TIMEOUT)?.signal(), Some(Signal::ABORT.as_raw()));
     let unit = fs::read_to_string(Packages::get().files().join("lib/systemd/system/lictor.service"))?;
@@ -159,9 +158,7 @@ fn the_container_works_without_files_or_names_what_it_lacks() -> Result<()> {
         (&["history", "-since=08:00"][..], "Asia/Tokyo"),
         (&["agent", "-dev", "-bind=127.0.0.1", socket], r#"there is no user "web""#),
     ] {
-        let error = output(&mut lictor(arguments)).err().ok_or("it has succeeded")?.to_string();
-        let (_, printed) = error.split_once("\": ").ok_or("it has not run")?;
-        assert!(printed.contains(wanted), "{error}");
+        is_refused(Outcome::of(&mut lictor(arguments))?.success(), wanted)?;
     }
     Ok(())
 }
