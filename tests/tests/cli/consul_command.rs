@@ -2,14 +2,14 @@
 
 use std::{
     fs,
-    process::Command,
     time::{Duration, UNIX_EPOCH},
 };
 
 use agent_tests::{
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    Result,
+    cli::{Cli, Outcome},
+    cluster::{Agent, Builder, Cluster, SETTLE_TIMEOUT},
     http::text,
-    ports::Network,
     scenario::commands,
     subject::Program,
     wait,
@@ -37,40 +37,27 @@ fn commands_work_in_the_default_namespace() {
     commands::work_in_the_default_namespace(Program::Lictor).unwrap();
 }
 
-/// What a command has done.
-#[derive(Debug, PartialEq)]
-struct Ran {
-    code: Option<i32>,
-    out: String,
-    err: String,
+/// Runs `line` as a command of `program`, without a token.
+fn run(program: Program, agent: &Agent, line: &str) -> Outcome {
+    let cli = agent.cli().with_program(program).unwrap();
+    cli.with_token("").with_variable("TZ", "UTC").outcome(line).unwrap()
 }
 
-/// Runs the words of `line` as a command of `program`.
-fn run(program: Program, agent: &Agent, line: &str) -> Ran {
-    let mut command = Command::new(program.program().unwrap());
-    command.args(line.split(' ')).env("CONSUL_HTTP_ADDR", agent.http.address().to_string()).env("TZ", "UTC");
-    let output = command.output().unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    Ran { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
-}
-
-/// Starts a server, and waits until the authority of its mesh has a root.
-fn mesh_server(kind: Program, settings: &Value) -> Agent {
-    let mut agent = Agent::start(Network::free().unwrap(), 1, kind, Role::Server(1), settings).unwrap();
-    agent.ready().unwrap();
+/// Starts a server with the mesh, and waits until its authority has a root.
+fn mesh_server(builder: Builder<'_>) -> Result<Agent> {
+    let agent = builder.settings(json!({"connect": {"enabled": true}})).start_server()?;
     wait::until("a root", SETTLE_TIMEOUT, || {
         let roots = agent.http.get("/v1/connect/ca/roots")?;
         wait::check(!text(&roots, "ActiveRootID").is_empty(), || roots.to_string())
-    })
-    .unwrap();
-    agent
+    })?;
+    Ok(agent)
 }
 
 fn commands_of_the_mesh_print_what_consuls_do(kind: Program) {
-    let agent = mesh_server(kind, &json!({"connect": {"enabled": true}}));
+    let agent = mesh_server(Cluster::plain().program(kind)).unwrap();
     let both = |line: &str| [Program::Consul, Program::Lictor].map(|program| run(program, &agent, line));
     let says = |program, line: &str, out: &str| {
-        assert_eq!(run(program, &agent, line), Ran { code: Some(0), out: out.into(), err: String::new() }, "{line}");
+        assert_eq!(run(program, &agent, line), Outcome { code: 0, out: out.into(), err: String::new() }, "{line}");
     };
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("one.json").display().to_string();
@@ -100,7 +87,7 @@ fn commands_of_the_mesh_print_what_consuls_do(kind: Program) {
             ("db web", 0, "default"),
         ] {
             let [theirs, ours] = both(&format!("intention check {names}"));
-            assert_eq!((ours.code, theirs.code, &ours.out), (Some(code), Some(code), &theirs.out), "{names}");
+            assert_eq!((ours.code, theirs.code, &ours.out), (code, code, &theirs.out), "{names}");
             assert!(ours.err.contains(reason), "{names}: {ours:?}");
         }
         let list = run(Program::Lictor, &agent, "intention list").out;
@@ -109,7 +96,7 @@ fn commands_of_the_mesh_print_what_consuls_do(kind: Program) {
         says(program, &format!("intention delete {}", rows[1][0]), "Intention deleted.\n");
         says(program, "intention delete * db", "Intention deleted.\n");
     }
-    assert_eq!(run(Program::Lictor, &agent, "intention list").code, Some(2));
+    assert_eq!(run(Program::Lictor, &agent, "intention list").code, 2);
     for (program, life) in [(Program::Consul, "24h"), (Program::Lictor, "48h")] {
         let [theirs, ours] = both("connect ca get-config");
         assert_eq!(ours, theirs);
@@ -132,42 +119,39 @@ fn commands_of_the_mesh_print_what_consuls_do_on_its_server() {
 }
 
 #[test]
-fn a_root_that_ends_soon_is_named_until_it_is_replaced() {
-    let key = rcgen::KeyPair::generate().unwrap();
+fn a_root_that_ends_soon_is_named_until_it_is_replaced() -> Result<()> {
+    let key = rcgen::KeyPair::generate()?;
     let mut root = rcgen::CertificateParams::default();
     root.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let ten_days = Duration::from_secs(10 * 86_400);
-    root.not_after = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap() + ten_days;
-    let config = json!({"private_key": key.serialize_pem(), "root_cert": root.self_signed(&key).unwrap().pem()});
-    let agent = mesh_server(Program::Lictor, &json!({"connect": {"enabled": true, "ca_config": config}}));
+    root.not_after = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed()? + ten_days;
+    let config = json!({"private_key": key.serialize_pem(), "root_cert": root.self_signed(&key)?.pem()});
+    let agent = mesh_server(Cluster::plain().settings(json!({"connect": {"ca_config": config}})))?;
     let ours = |line: &str| run(Program::Lictor, &agent, line);
     for command in ["members", "status"] {
         // A command does not wait for the answer of a busy machine.
         wait::until("the warning", SETTLE_TIMEOUT, || {
             let ran = ours(command);
-            wait::check(ran.code == Some(0) && ran.err.contains("CA expires at 2"), || format!("{ran:?}"))
-        })
-        .unwrap();
+            wait::check(ran.code == 0 && ran.err.contains("CA expires at 2"), || format!("{ran:?}"))
+        })?;
     }
-    let config = json!({"PrivateKey": rcgen::KeyPair::generate().unwrap().serialize_pem(), "ActivationDelay": "3s"});
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, json!({"Provider": "consul", "Config": config}).to_string()).unwrap();
+    let config = json!({"PrivateKey": rcgen::KeyPair::generate()?.serialize_pem(), "ActivationDelay": "3s"});
+    let file = tempfile::NamedTempFile::new()?;
+    fs::write(&file, json!({"Provider": "consul", "Config": config}).to_string())?;
     let ran = ours(&format!("connect ca set-config -config-file {}", file.path().display()));
     assert!(ran.out == "Configuration updated!\n" && ran.err.contains("after the ActivationDelay (3s)"), "{ran:?}");
     wait::until("the end of the warning", SETTLE_TIMEOUT, || {
         let ran = ours("members");
-        wait::check(ran.code == Some(0) && ran.err.is_empty(), || format!("{ran:?}"))
+        wait::check(ran.code == 0 && ran.err.is_empty(), || format!("{ran:?}"))
     })
-    .unwrap();
 }
 
 #[test]
 fn members_leaves_no_error_in_the_log_if_the_mesh_is_off() {
     let folder = tempfile::tempdir().unwrap();
-    for line in ["tls ca create", "tls cert create -server"] {
-        let mut command = Command::new(Program::Consul.program().unwrap());
-        assert!(command.args(line.split(' ')).current_dir(&folder).output().unwrap().status.success());
-    }
+    let consul = Cli::new(&Program::Consul.program().unwrap(), folder.path());
+    consul.run("tls ca create").unwrap();
+    consul.run("tls cert create -server").unwrap();
     let file = |name: &str| folder.path().join(name);
     // Such a server has a root, but no mesh.
     let signing = json!({
@@ -175,10 +159,9 @@ fn members_leaves_no_error_in_the_log_if_the_mesh_is_off() {
         "cert_file": file("dc1-server-consul-0.pem"), "key_file": file("dc1-server-consul-0-key.pem"),
     });
     for settings in [json!({}), signing] {
-        let mut agent = Agent::start(Network::free().unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
-        agent.ready().unwrap();
+        let agent = Cluster::plain().settings(settings).start_server().unwrap();
         let ran = run(Program::Lictor, &agent, "members");
-        assert_eq!((ran.code, ran.err.as_str()), (Some(0), ""));
+        assert_eq!((ran.code, ran.err.as_str()), (0, ""));
         assert_eq!(agent.http.get("/v1/internal/ui/list/mesh").unwrap(), json!({"Enabled": false, "RootEnds": null}));
         assert!(!agent.log().contains("Connect must be enabled"), "{}", agent.log());
     }
@@ -186,14 +169,9 @@ fn members_leaves_no_error_in_the_log_if_the_mesh_is_off() {
 
 #[test]
 fn watches_get_the_certificates_that_their_tokens_may_have() {
-    const ROOT: &str = "11111111-2222-3333-4444-555555555555";
-    let acl = json!({"enabled": true, "default_policy": "deny", "tokens": {"master": ROOT, "agent": ROOT}});
-    let connect = json!({"enabled": true, "test_ca_leaf_root_change_spread": "1ms"});
-    let agent = mesh_server(Program::Lictor, &json!({"acl": acl, "connect": connect}));
-    let identity = json!({"ServiceIdentities": [{"ServiceName": "web"}]}).to_string();
-    let path = format!("/v1/acl/token?token={ROOT}");
-    let token = wait::until("a token", SETTLE_TIMEOUT, || agent.http.put(&path, &identity)).unwrap();
-    let token: Value = serde_json::from_str(&token.body).unwrap();
+    let connect = json!({"test_ca_leaf_root_change_spread": "1ms"});
+    let agent = mesh_server(Cluster::plain().acls().settings(json!({"connect": connect}))).unwrap();
+    let token = agent.cli().json("acl token create -service-identity=web -format=json").unwrap();
     let token = text(&token, "SecretID");
     let folder = tempfile::tempdir().unwrap();
     // `tee` repeats its input, and the agent logs the output of handlers.
@@ -211,7 +189,7 @@ fn watches_get_the_certificates_that_their_tokens_may_have() {
         watch("anonymous", "connect_leaf", Some("web"), ""),
     ];
     agent.set(&json!({"watches": watches})).unwrap();
-    agent.cli().run(&["reload", "-token", ROOT]).unwrap();
+    agent.cli().run("reload").unwrap();
     let input = |file: &str, run: usize| -> Value {
         wait::until(file, SETTLE_TIMEOUT, || {
             let all = fs::read_to_string(folder.path().join(file))?;
@@ -226,11 +204,11 @@ fn watches_get_the_certificates_that_their_tokens_may_have() {
     let ran = run(Program::Lictor, &agent, &format!("watch -token={token} -type=connect_leaf -service=web"));
     assert_eq!(serde_json::from_str::<Value>(&ran.out).unwrap(), first);
     let ran = run(Program::Lictor, &agent, "watch -type=connect_leaf -service=web");
-    assert!(ran.code == Some(1) && ran.err.contains("Permission denied"), "{ran:?}");
+    assert!(ran.code == 1 && ran.err.contains("Permission denied"), "{ran:?}");
 
     let config = json!({"PrivateKey": rcgen::KeyPair::generate().unwrap().serialize_pem(), "ActivationDelay": "1s"});
     let configuration = json!({"Provider": "consul", "Config": config}).to_string();
-    agent.http.put(&format!("/v1/connect/ca/configuration?token={ROOT}"), &configuration).unwrap();
+    agent.api().put("/v1/connect/ca/configuration", &configuration).unwrap();
     assert_eq!(input("roots", 1)["Roots"].as_array().unwrap().len(), 2);
     assert_ne!(input("web", 1)["CertPEM"], first["CertPEM"]);
 

@@ -3,12 +3,12 @@
 use std::{fs, io::Write, net::SocketAddr, path::Path, process::Command};
 
 use agent_tests::{
-    Result, clients,
-    cluster::SETTLE_TIMEOUT,
-    cluster::{Agent, Cluster},
-    http::{Client, list, text},
+    Result,
+    cli::output,
+    clients,
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT},
+    http::{Client, list},
     pages::blocks,
-    ports::Network,
     process::Process,
     wait,
 };
@@ -18,26 +18,17 @@ use serde_json::{Value, json};
 const ODD: &str = "a\"} 1 b\\";
 
 fn scrape(server: &Agent, token: &str) -> Result<String> {
-    let mut answer = server.http.send("GET", "/v1/health/metrics", token, "")?;
-    let page = answer.body_mut().read_to_string()?;
-    wait::check(answer.status() == 200, || page.clone())?;
-    Ok(page)
+    Ok(String::from_utf8(server.http.with_token(token).get_bytes("/v1/health/metrics")?)?)
 }
 
 fn promtool(programs: &Path, args: &[&str], input: &str) -> Result<()> {
     let mut file = tempfile::NamedTempFile::new()?;
     file.write_all(input.as_bytes())?;
-    let output = Command::new(programs.join("promtool")).args(args).stdin(file.reopen()?).output()?;
-    wait::check(output.status.success(), || format!("{args:?}: {output:?}"))
+    output(Command::new(programs.join("promtool")).args(args).stdin(file.reopen()?)).map(drop)
 }
 
-fn token(cluster: &Cluster, name: &str, rules: &str) -> Result<String> {
-    cluster.request("PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}).to_string())?;
-    let token = cluster.request("PUT", "/v1/acl/token", &json!({"Policies": [{"Name": name}]}).to_string())?;
-    Ok(text(&token, "SecretID").to_owned())
-}
-
-fn scrapes() -> Result<()> {
+#[test]
+fn prometheus_counts_everything_once_and_nothing_that_is_unknown() -> Result<()> {
     let programs = clients::get("prometheus")?;
     let page = blocks(include_str!("../../../docs/metrics.md"));
     let [_, _, config, policy, rules] = &page[..] else { return Err("the page has other blocks".into()) };
@@ -47,10 +38,10 @@ fn scrapes() -> Result<()> {
         let check = json!({"CheckID": "board", "Status": status, "Output": "uptime=3h rssi=-61 battery=83"});
         let meta = json!({"board": "pico-w", "firmware": format!("{ODD}\n"), "lictor-start": start});
         let body = json!({"Node": node, "Address": "10.0.2.7", "NodeMeta": meta, "Check": check});
-        cluster.request("PUT", "/v1/catalog/register", &body.to_string())?;
+        cluster.put("/v1/catalog/register", &body)?;
     }
-    let secret = token(&cluster, "metrics", &policy.text)?;
-    let partial = token(&cluster, "oven", r#"node "oven" { policy = "read" }"#)?;
+    let secret = cluster.create_token("metrics", &policy.text)?;
+    let partial = cluster.create_token("oven", r#"node "oven" { policy = "read" }"#)?;
     let scrape_all =
         |token: &str| -> Result<Vec<String>> { cluster.servers.iter().map(|it| scrape(it, token)).collect() };
     for page in scrape_all(&secret)? {
@@ -69,8 +60,7 @@ fn scrapes() -> Result<()> {
     fs::write(path("rules.yml"), &rules.text)?;
     fs::write(path("prometheus.yml"), config + "rule_files: [rules.yml]\n")?;
     promtool(&programs, &["check", "config", &path("prometheus.yml")], "")?;
-    let network = Network::free()?;
-    let address = SocketAddr::new(network.address(1), network.ports.http);
+    let address = SocketAddr::new(cluster.network.address(cluster.next_host()), cluster.network.ports.http);
     let mut command = Command::new(programs.join("prometheus"));
     command.arg(format!("--config.file={}", path("prometheus.yml"))).arg(format!("--web.listen-address={address}"));
     command.arg(format!("--storage.tsdb.path={}", path("series")));
@@ -89,7 +79,7 @@ fn scrapes() -> Result<()> {
     finds(r#"lictor_board_restarts_total{node="oven"}"#, json!(["7"]))?;
     finds(&format!("lictor_board_wifi_signal_dbm{{node={ODD:?}}}"), json!(["-61"]))?;
 
-    cluster.manage(&["silence", "pump", "-until=1h", "-reason=repair"])?;
+    cluster.manage("silence pump -until=1h -reason=repair")?;
     finds(r#"sum(lictor_problems{severity="critical"})"#, json!(["0"]))?;
     finds(r#"lictor_problems{severity="silenced"}"#, json!(["1"]))?;
 
@@ -97,9 +87,4 @@ fn scrapes() -> Result<()> {
     cluster.servers.truncate(1);
     finds("absent(lictor_health_complete == 1)", json!(["1"]))?;
     finds("lictor_problems", json!([]))
-}
-
-#[test]
-fn prometheus_counts_everything_once_and_nothing_that_is_unknown() {
-    scrapes().unwrap();
 }

@@ -13,11 +13,11 @@ use std::{
 
 use agent_tests::{
     Result,
-    cluster::{Agent, Role},
+    cli::output,
+    cluster::Cluster,
     http::{Client, list, text},
     ports::Network,
     process::Process,
-    subject::Program,
     wait,
 };
 use serde_json::json;
@@ -89,10 +89,8 @@ impl Node {
         let mut psql = Command::new("psql");
         psql.args(["--no-psqlrc", "--tuples-only", "--no-align", "--username=postgres", "--dbname=postgres"]);
         psql.arg(format!("--host={}", self.database.ip())).arg(format!("--port={}", self.database.port()));
-        let output =
-            psql.args(["--command", command]).env("PGPASSWORD", PASSWORD).env("PGCONNECT_TIMEOUT", "3").output()?;
-        let said = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
-        if output.status.success() { Ok(said(&output.stdout)) } else { Err(said(&output.stderr).into()) }
+        psql.args(["--command", command]).env("PGPASSWORD", PASSWORD).env("PGCONNECT_TIMEOUT", "3");
+        Ok(output(&mut psql)?.trim().to_owned())
     }
 }
 
@@ -106,43 +104,40 @@ fn primary(consul: &Client, nodes: &[Node]) -> Result<usize> {
 }
 
 #[test]
-fn a_replica_takes_over_from_a_failed_primary() {
-    let mut agent = Agent::start(Network::free().unwrap(), 1, Program::Lictor, Role::Server(1), &json!({})).unwrap();
-    agent.ready().unwrap();
+fn a_replica_takes_over_from_a_failed_primary() -> Result<()> {
+    let agent = Cluster::plain().start_server()?;
     let consul = &agent.http;
-    let folder = tempfile::tempdir().unwrap();
+    let folder = tempfile::tempdir()?;
     // PostgreSQL refuses to run as root.
-    assert!(Command::new("chown").arg("postgres:").arg(folder.path()).status().unwrap().success());
-    let network = Network::free().unwrap();
-    let start = |number| Node::start(number, &network, consul.address(), folder.path()).unwrap();
-    let mut nodes: Vec<Node> = (1..=3).map(start).collect();
+    output(Command::new("chown").arg("postgres:").arg(folder.path()))?;
+    let network = Network::free()?;
+    let start = |number| Node::start(number, &network, consul.address(), folder.path());
+    let mut nodes = (1..=3).map(start).collect::<Result<Vec<_>>>()?;
 
     let first = wait::until("a primary with two replicas", START, || {
         nodes.iter_mut().try_for_each(|node| node.machine.check_running())?;
         let first = primary(consul, &nodes)?;
         let streams = nodes[first].sql("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'")?;
         wait::check(streams == "2", || format!("{streams} replicas")).map(|()| first)
-    });
-    let first = first.unwrap();
-    nodes[first].sql("CREATE TABLE orders AS SELECT 1 AS id").unwrap();
+    })?;
+    nodes[first].sql("CREATE TABLE orders AS SELECT 1 AS id")?;
     let has = |node: &Node, ids: &str| {
         let found = node.sql("SELECT string_agg(id::text, ' ' ORDER BY id) FROM orders")?;
         wait::check(found == ids, || format!("orders {found}"))
     };
     for node in &nodes {
-        wait::until("the first order", START, || has(node, "1")).unwrap();
+        wait::until("the first order", START, || has(node, "1"))?;
     }
 
     let mut failed = nodes.remove(first);
-    failed.machine.kill().unwrap();
+    failed.machine.kill()?;
     let start = Instant::now();
     let next = wait::until("the next primary", FAIL_OVER, || {
         let next = primary(consul, &nodes)?;
         nodes[next].sql("INSERT INTO orders VALUES (2)").map(|_| next)
-    });
-    let next = next.unwrap();
+    })?;
     println!("The next primary took its first order after {:.1} s.", start.elapsed().as_secs_f32());
-    has(&nodes[next], "1 2").unwrap();
+    has(&nodes[next], "1 2")?;
     // The other replica replicates from the new primary.
-    wait::until("the second order", START, || has(&nodes[1 - next], "1 2")).unwrap();
+    wait::until("the second order", START, || has(&nodes[1 - next], "1 2"))
 }

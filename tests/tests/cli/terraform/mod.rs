@@ -7,17 +7,13 @@ use std::{fs, process::Command, time::Duration};
 
 use agent_tests::{
     clients,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cluster::{Cluster, ROOT, SETTLE_TIMEOUT},
     issuer::{Issuer, Signer},
-    ports::Network,
     process::Process,
-    subject::Program,
     wait,
 };
 use serde_json::{Value, json};
 
-/// The secret of the management token. Any UUID is valid.
-const ROOT: &str = "7c0e2f4a-53b1-4d0c-9a57-2f8b6e1d9c32";
 /// A command takes a few seconds. The limit is higher, because the machine may also be compiling.
 const TIMEOUT: Duration = Duration::from_secs(180);
 const CONFIG: &str = include_str!("main.tf");
@@ -38,16 +34,14 @@ const UNSUPPORTED: [&str; 9] = [
 fn the_plan_after_an_apply_is_empty() {
     let program = clients::get("terraform").unwrap().join("terraform");
     let mirror = json!(clients::get("terraform-provider-consul").unwrap());
-    let (network, folder) = (Network::free().unwrap(), tempfile::tempdir().unwrap());
-    let acl = json!({ "enabled": true, "default_policy": "deny", "tokens": { "master": ROOT, "agent": ROOT } });
-    let settings = json!({ "acl": acl, "connect": { "enabled": true } });
-    let mut agent = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings).unwrap();
-    agent.ready().unwrap();
-    let get = |path: &str| agent.http.get(&format!("/v1/{path}?token={ROOT}"));
-    for path in ["acl/token/self", "connect/ca/configuration", "operator/autopilot/health"] {
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = Cluster::plain().acls().settings(json!({ "connect": { "enabled": true } })).start().unwrap();
+    let get = |path: &str| cluster.get(&format!("/v1/{path}"));
+    for path in ["connect/ca/configuration", "operator/autopilot/health"] {
         wait::until(path, SETTLE_TIMEOUT, || get(path)).unwrap();
     }
-    let issuer = Issuer::start(network.address(2), 0, &[&Signer::new("a").unwrap()]).unwrap();
+    let address = cluster.network.address(cluster.next_host());
+    let issuer = Issuer::start(address, 0, &[&Signer::new("a").unwrap()]).unwrap();
 
     // Without a block `direct`, Terraform asks no registry.
     let installation = format!("provider_installation {{\n filesystem_mirror {{\n path = {mirror}\n }}\n}}\n");
@@ -57,7 +51,7 @@ fn the_plan_after_an_apply_is_empty() {
         let mut command = Command::new(&program);
         command.args(line.split(' ')).arg("-no-color").current_dir(&folder).env_clear();
         command.env("HOME", folder.path()).env("CHECKPOINT_DISABLE", "1").env("TF_INPUT", "0");
-        command.env("CONSUL_HTTP_ADDR", agent.http.address().to_string()).env("CONSUL_HTTP_TOKEN", ROOT);
+        command.env("CONSUL_HTTP_ADDR", cluster.server().http.address().to_string()).env("CONSUL_HTTP_TOKEN", ROOT);
         command.env("TF_VAR_issuer", issuer.url());
         let mut process = Process::start("terraform", command, &folder.path().join(format!("{line}.log"))).unwrap();
         assert!(process.wait(TIMEOUT).unwrap().success(), "terraform {line}: {}", process.log());
