@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr, path::Path, process::Command};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{Result, cluster::SETTLE_TIMEOUT, process::Process, wait};
+use crate::{Result, cli::output, cluster::SETTLE_TIMEOUT, process::Process, wait};
 
 /// A running broker with its data.
 #[derive(Debug)]
@@ -74,15 +74,14 @@ impl Broker {
     }
 
     /// Writes a message that the broker keeps.
-    ///
-    /// # Errors
-    /// When the broker does not accept it.
     pub fn write(&self, topic: &str, payload: impl ToString) -> Result<()> {
         let args = ["-r", "-t", topic, "-m", &payload.to_string()];
-        wait::until("a message", SETTLE_TIMEOUT, || {
-            let output = self.command("mosquitto_pub").args(args).output()?;
-            wait::check(output.status.success(), || String::from_utf8_lossy(&output.stderr).into_owned())
-        })
+        wait::until("a message", SETTLE_TIMEOUT, || output(self.command("mosquitto_pub").args(args))).map(drop)
+    }
+
+    /// Sends a message that the broker does not keep.
+    pub fn send(&self, topic: &str, payload: impl ToString) -> Result<()> {
+        output(self.command("mosquitto_pub").args(["-t", topic, "-m", &payload.to_string()])).map(drop)
     }
 
     /// Ends it in order: it writes the last wills of all devices, and stores what it keeps.

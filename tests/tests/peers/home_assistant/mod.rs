@@ -20,14 +20,15 @@ use std::{
 };
 
 use agent_tests::{
-    Result, clients,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
-    devices::{Broker, lictor},
+    Result,
+    cli::output,
+    clients,
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT},
+    devices::Broker,
     http::{list, text},
     peers::root,
     ports::Network,
     process::Process,
-    subject::Program,
     wait,
 };
 use bytes::BytesMut;
@@ -147,8 +148,7 @@ fn run(entities: usize) -> Vec<Value> {
     publish(&broker, &rounds[0].messages).unwrap();
     let mut judge = HomeAssistant::start(&broker).unwrap();
     let settings = json!({"check_update_interval": "1s", "lictor": {"devices": {"port": 0, "mqtt": broker.url()}}});
-    let mut agent = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings).unwrap();
-    agent.ready().unwrap();
+    let mut agent = Cluster::plain().network(network).settings(settings).start_server().unwrap();
     let (mut recorded, mut seen) = (Vec::new(), BTreeSet::new());
     for (number, round) in rounds.iter().enumerate() {
         let start = Instant::now();
@@ -199,7 +199,7 @@ fn run(entities: usize) -> Vec<Value> {
 
 fn invalid_announcements_are_listed(house: &House, agent: &Agent) {
     wait::until("the list of unusable announcements", SETTLE_TIMEOUT, || {
-        let listed = lictor(agent, &["device", "list"])?;
+        let listed = output(&mut agent.cli().command("device list"))?;
         let mut invalid = house.devices.iter().filter(|device| device.kind == Kind::Invalid);
         let missing = invalid.find(|device| !listed.contains(&device.announcements[0].0));
         wait::check(missing.is_none(), || format!("{:?}", missing.map(|device| &device.announcements)))
