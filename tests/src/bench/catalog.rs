@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use super::{SIDES, load, measured, proc::Usage, server, table::Table};
+use super::{SIDES, cluster, load, measured, proc::Usage, table::Table};
 use crate::{
     Result,
     cluster::{Agent, START_TIMEOUT},
@@ -20,7 +20,7 @@ const CHECKS: usize = 5;
 /// When a server does not come up, refuses a registration, or does not come back.
 pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     for side in SIDES {
-        let mut server = server(side)?;
+        let mut server = cluster(side).start_server()?;
         let bodies = registrations(nodes);
         let begun = Instant::now();
         register(&server, &bodies)?;

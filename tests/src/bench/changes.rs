@@ -10,10 +10,10 @@ use serde_json::json;
 use super::{
     SIDES,
     catalog::{register, registrations},
+    cluster,
     load::Connection,
     millis,
     proc::Usage,
-    servers,
     table::Table,
 };
 use crate::{Result, cluster::Agent, receiver::Receiver, subject::Program, wait};
@@ -39,7 +39,7 @@ pub fn run(table: &mut Table, nodes: usize, span: Duration) -> Result<()> {
     let receiver = Receiver::start()?;
     let start = |side| {
         let alerts = json!({"lictor": {"notify": {"url": receiver.url("/")}}});
-        let server = servers(side, 1, &if side == Program::Lictor { alerts } else { json!({}) })?.remove(0);
+        let server = cluster(side).settings(if side == Program::Lictor { alerts } else { json!({}) }).start_server()?;
         register(&server, &registrations(nodes)).map(|()| server)
     };
     let both = [start(SIDES[0])?, start(SIDES[1])?];

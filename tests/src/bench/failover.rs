@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::{SIDES, measured, servers, table::Table};
+use super::{SIDES, cluster, measured, servers, table::Table};
 use crate::{Result, http::Client};
 
 /// Longest wait for the next leader.
@@ -24,7 +24,7 @@ pub fn run(table: &mut Table, rounds: usize) -> Result<()> {
         for turn in 0..SIDES.len() {
             let side = SIDES[(round + turn) % SIDES.len()];
             // The other benchmarks shorten elections. Here they are measured, so they keep their default length.
-            let mut servers = servers(side, SERVERS, &json!({ "performance": {} }))?;
+            let mut servers = servers(cluster(side).servers(SERVERS).settings(json!({ "performance": null })))?;
             let others: Vec<Client> =
                 servers[1..].iter().map(|other| Client::with_limit(other.http.address(), REQUEST_TIMEOUT)).collect();
             // This is the worst case: the others have just heard from the leader.

@@ -7,12 +7,11 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::{SIDES, measured, proc::Usage, table::Table};
+use super::{SIDES, cluster, measured, proc::Usage, table::Table};
 use crate::{
     Result,
     cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
     http::{list, text},
-    ports::Network,
     subject::Program,
     wait,
 };
@@ -33,17 +32,12 @@ pub fn run(table: &mut Table, members: u8, span: Duration, rounds: usize) -> Res
 }
 
 fn side_alone(table: &mut Table, side: Program, members: u8, span: Duration, rounds: u8) -> Result<()> {
-    let network = Network::free()?;
-    let settings = |seeds: &[String]| json!({ "log_level": "warn", "retry_join": seeds });
-    let seed = [network.address(1).to_string()];
-    let start = |host, seeds| {
-        let role = if host == 1 { Role::Server(1) } else { Role::Client(1) };
-        super::start_agent(network, host, side, role, &settings(seeds))
-    };
-    let mut agents = vec![start(1, &[])?];
-    agents[0].ready()?;
-    for host in 2..=members {
-        agents.push(start(host, &seed)?);
+    let no_seeds = json!({ "retry_join": [] });
+    let mut cluster = cluster(side).server_settings(no_seeds.clone()).start()?;
+    let mut agents = std::mem::take(&mut cluster.servers);
+    // The clients join all at once.
+    for _ in 1..members {
+        agents.push(cluster.start_agent(side, Role::Client(1), &json!({}))?);
     }
     // Ask each agent until it knows, and do not ask it again after that.
     let all = |agents: &[Agent], since, known: &dyn Fn(&Value) -> bool| {
@@ -72,12 +66,12 @@ fn side_alone(table: &mut Table, side: Program, members: u8, span: Duration, rou
     }
 
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
-    for round in 1..=rounds {
-        let newcomer = start(members + round, &[])?;
-        wait::until("the newcomer", SETTLE_TIMEOUT, || newcomer.sees(&newcomer.name, Status::Alive))?;
+    for _ in 0..rounds {
+        let newcomer = cluster.start_agent(side, Role::Client(1), &no_seeds)?;
+        newcomer.node(&newcomer.name).wait_for_status(Status::Alive)?;
         let count = agents.len() + 1;
         let since = Instant::now();
-        newcomer.http.put(&format!("/v1/agent/join/{}", seed[0]), "")?;
+        newcomer.http.put(&format!("/v1/agent/join/{}", agents[0].address()), "")?;
         agents.push(newcomer);
         table.put("gossip: join known by all", "ms", side, ms(all(&agents, since, &|seen| alive(seen) == count)?));
     }

@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::{
     catalog::{register, registrations},
+    cluster,
     load::Connection,
     millis,
     proc::Usage,
-    server,
     table::Table,
 };
 use crate::{
@@ -40,7 +40,7 @@ const PAGES: [(&str, &[&str]); 3] = [
 ///
 /// When a server does not come up or refuses a request.
 pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
-    let (side, first) = (Program::Lictor, server(Program::Lictor)?);
+    let (side, first) = (Program::Lictor, cluster(Program::Lictor).start_server()?);
     let client = Client::with_limit(first.http.address(), LIMIT);
     register(&first, &registrations(nodes))?;
     let last = format!("/v1/health/history?node=node-{}", nodes - 1);
@@ -68,7 +68,7 @@ pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     // The first server also has the writes in its log, so two new ones get its state from before and after them.
     let full = client.get_bytes("/v1/snapshot")?;
     drop(first);
-    let [without, with] = [empty, full].map(|archive| memory(server(side)?, &archive));
+    let [without, with] = [empty, full].map(|archive| memory(cluster(side).start_server()?, &archive));
     table.put("full history: private memory more than with an empty one", "MiB", side, with? - without?);
     Ok(())
 }

@@ -9,15 +9,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use agent_embedded::provision::Settings;
 use serde_json::json;
 
 use super::{load::Connection, millis, proc::Usage};
 use crate::{
     Result,
-    cluster::Cluster,
-    cluster::SETTLE_TIMEOUT,
+    cluster::{Cluster, SETTLE_TIMEOUT},
     dns::{self, RecordType},
-    http::{list, text},
+    http::text,
     ports::Network,
     wait,
 };
@@ -82,9 +82,10 @@ struct Calm {
 pub fn run(span: Duration) -> Result<()> {
     let port = Network::free()?.ports.server;
     let settings = json!({"log_level": "warn", "lictor": {"board_port": port}});
-    let mut cluster = Cluster::secure().servers(3).settings(settings).start()?;
+    let cluster = Cluster::secure().servers(3).settings(settings).start()?;
     let ports = (1..=3).map(|host| SocketAddr::new(cluster.network.address(host), port)).collect();
-    let board = Arc::new(Board::new(ports, provision(&cluster)?));
+    let token = Settings::decode(&cluster.provision(board::NAME, &[])?)?.token.to_owned();
+    let board = Arc::new(Board::new(ports, token));
     register_others(&cluster)?;
 
     eprintln!("  {:?} without the board", span / 2);
@@ -146,15 +147,6 @@ fn print_table(title: &str, calm: &Calm, with: &Observed) -> bool {
     all_are_met
 }
 
-/// Returns the token of a new board.
-fn provision(cluster: &Cluster) -> Result<String> {
-    cluster.provision(board::NAME, &[])?;
-    let tokens = cluster.get("/v1/acl/tokens")?;
-    let own = list(&tokens).iter().find(|token| text(token, "Description").ends_with(board::NAME));
-    let token = cluster.get(&format!("/v1/acl/token/{}", text(own.ok_or("the board has no token")?, "AccessorID")))?;
-    Ok(text(&token, "SecretID").to_owned())
-}
-
 /// Registers ten instances of the board's service and of another one, and waits until all servers have them in DNS.
 fn register_others(cluster: &Cluster) -> Result<()> {
     for service in ["web", board::SERVICE] {
@@ -164,7 +156,7 @@ fn register_others(cluster: &Cluster) -> Result<()> {
                 "Service": {"Service": service, "Port": 80},
                 "Check": {"Name": "up", "ServiceID": service, "Status": "passing"},
             });
-            cluster.request("PUT", "/v1/catalog/register", &node.to_string())?;
+            cluster.put("/v1/catalog/register", &node)?;
         }
     }
     let is_known = |server| wait::until("DNS", SETTLE_TIMEOUT, || resolve(server, "thermo.service.consul"));
@@ -183,7 +175,7 @@ fn memory(cluster: &Cluster) -> Vec<Option<f64>> {
 /// Returns the highest Raft term, if all servers answer. Every election raises it.
 fn term(cluster: &Cluster) -> Option<u64> {
     cluster.servers.iter().try_fold(0, |highest, server| {
-        let own = server.http.with_token(&cluster.token).request("GET", "/v1/agent/self", "").ok()?;
+        let own = server.api().get("/v1/agent/self").ok()?;
         Some(text(&own["Stats"]["raft"], "term").parse::<u64>().ok()?.max(highest))
     })
 }

@@ -5,14 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde_json::json;
-
-use super::{SIDES, proc::Usage, table::Table};
-use crate::{
-    Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
-    ports, wait,
-};
+use super::{SIDES, cluster, proc::Usage, table::Table};
+use crate::{Result, cluster::Cluster};
 
 /// Pause after the last member is seen. Then elections, first registrations and their log lines are over.
 const QUIET_TIME: Duration = Duration::from_secs(10);
@@ -24,36 +18,20 @@ const NAMES: [[&str; 5]; 2] = [
 ];
 
 /// Watches both clusters for `span`.
-///
-/// # Errors
-///
-/// When a cluster does not come up or an agent ends.
 pub fn run(table: &mut Table, span: Duration) -> Result<()> {
     let mut clusters = Vec::new();
     for side in SIDES {
-        let network = ports::Network::free()?;
-        let mut agents = Vec::new();
-        for host in 1..=4 {
-            let role = if host < 4 { Role::Server(3) } else { Role::Client(3) };
-            agents.push(super::start_agent(network, host, side, role, &json!({ "log_level": "warn" }))?);
-        }
-        for agent in &mut agents {
-            agent.ready()?;
-        }
-        let client = agents[3].name.clone();
-        wait::until("the client among the members", SETTLE_TIMEOUT, || agents[0].sees(&client, Status::Alive))?;
-        wait::until("the client's health", SETTLE_TIMEOUT, || agents[0].shows_check(&client, "serfHealth", "passing"))?;
-        clusters.push((side, agents));
+        clusters.push((side, cluster(side).servers(3).clients(1).start()?));
     }
     thread::sleep(QUIET_TIME);
-    let read = |agents: &[Agent]| agents.iter().map(|agent| Usage::of(agent.id())).collect::<Result<Vec<_>>>();
+    let read = |cluster: &Cluster| cluster.agents().map(|agent| Usage::of(agent.id())).collect::<Result<Vec<_>>>();
     let mut before = Vec::new();
-    for (_, agents) in &clusters {
-        before.push((Instant::now(), read(agents)?));
+    for (_, cluster) in &clusters {
+        before.push((Instant::now(), read(cluster)?));
     }
     thread::sleep(span);
-    for ((side, agents), (since, before)) in clusters.iter().zip(before) {
-        let (after, minutes) = (read(agents)?, since.elapsed().as_secs_f64() / 60.0);
+    for ((side, cluster), (since, before)) in clusters.iter().zip(before) {
+        let (after, minutes) = (read(cluster)?, since.elapsed().as_secs_f64() / 60.0);
         for (host, (before, after)) in before.iter().zip(after).enumerate() {
             let [cpu, switches, resident, private, threads] = NAMES[usize::from(host == 3)];
             table.put(cpu, "s/min", *side, (after.cpu - before.cpu) / minutes);

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use serde_json::json;
-
 use super::{
-    SIDES, in_turns,
+    SIDES, cluster, in_turns,
     load::{self, Connection},
     proc::Usage,
     servers,
@@ -53,7 +51,7 @@ const NAMES: [Names; 2] = [
 /// When a cluster does not come up or refuses a request.
 pub fn run(table: &mut Table, span: Duration) -> Result<()> {
     for names in &NAMES {
-        let [ours, theirs] = SIDES.map(|side| servers(side, names.servers, &json!({})));
+        let [ours, theirs] = SIDES.map(|side| servers(cluster(side).servers(names.servers)));
         in_turns(&[ours?, theirs?], span, |side, servers, round, span| {
             let leader = servers[0].http.address();
             let value = "x".repeat(VALUE);

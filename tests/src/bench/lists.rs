@@ -7,8 +7,9 @@ use serde_json::json;
 use super::{
     SIDES,
     catalog::{register, registrations},
+    cluster,
     load::Connection,
-    millis, server,
+    millis,
     table::Table,
 };
 use crate::{
@@ -39,7 +40,7 @@ const LARGE: [(&str, &str); 4] = [
 pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     let bodies = registrations(nodes);
     for side in SIDES {
-        let server = server(side)?;
+        let server = cluster(side).start_server()?;
         for (bodies, lists) in [(&bodies[..nodes / 10], &SMALL[..]), (&bodies[nodes / 10..], &LARGE)] {
             register(&server, bodies)?;
             let mut connection = Connection::open(server.http.address())?;

@@ -4,11 +4,10 @@ use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
     sync::atomic::{AtomicUsize, Ordering},
-    thread,
     time::{Duration, Instant},
 };
 
-use crate::Result;
+use crate::{Result, faults::side_by_side};
 
 /// Longest wait for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -83,7 +82,7 @@ fn bytes_of(answer: &[u8]) -> Option<Result<usize>> {
 ///
 /// # Errors
 ///
-/// The first error of a connection or a step.
+/// Those of the connections and their steps.
 pub fn run(
     address: SocketAddr,
     connections: usize,
@@ -100,16 +99,7 @@ pub fn run(
             times.push(begun.elapsed());
         }
     };
-    thread::scope(|scope| {
-        // Errors leave the thread as text.
-        let one = |thread| one(thread).map_err(|error| error.to_string());
-        let threads: Vec<_> = (0..connections).map(|thread| scope.spawn(move || one(thread))).collect();
-        let mut all = Vec::new();
-        for thread in threads {
-            all.extend(thread.join().map_err(|_| "a thread of the load panicked")??);
-        }
-        Ok(all)
-    })
+    Ok(side_by_side(&Vec::from_iter(0..connections), connections, |thread| one(*thread))?.concat())
 }
 
 /// Sends requests on this many connections for `span`. Returns how long each answer took.

@@ -3,7 +3,7 @@
 
 use std::{path::Path, process::Command};
 
-use crate::Result;
+use crate::{Result, cli::output};
 
 /// Drops packets on the loopback interface of this network namespace, UDP and TCP alike, each with this probability.
 /// With 0, nothing is dropped any more.
@@ -12,11 +12,8 @@ use crate::Result;
 ///
 /// When `ip` is missing, or the kernel does not allow it.
 pub fn set(per_cent: u8) -> Result<()> {
-    let run = |arguments: &[&str]| -> Result<()> {
-        let output = Command::new("ip").args(["link", "set", "dev", "lo"]).args(arguments).output()?;
-        let error = String::from_utf8_lossy(&output.stderr).into_owned();
-        if output.status.success() { Ok(()) } else { Err(format!("ip {arguments:?}: {error}").into()) }
-    };
+    let run =
+        |arguments: &[&str]| output(Command::new("ip").args(["link", "set", "dev", "lo"]).args(arguments)).map(drop);
     run(&["up"])?;
     run(&["xdpgeneric", "off"])?;
     if per_cent == 0 {

@@ -35,8 +35,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Result,
-    cluster::{Agent, Role},
-    ports::Network,
+    cluster::{Agent, Builder, Cluster},
     subject::Program,
 };
 
@@ -89,42 +88,23 @@ impl Plan {
     };
 }
 
-/// Starts an agent. Unless `settings` have a block `performance`, it gets the Raft timing that Consul recommends for
-/// production, on both sides.
-fn start_agent(network: Network, host: u8, side: Program, role: Role, settings: &Value) -> Result<Agent> {
-    let mut settings = settings.clone();
-    if settings["performance"].is_null() {
-        settings["performance"]["raft_multiplier"] = 1.into();
-    }
-    Agent::start(network, host, side, role, &settings)
+/// The settings of all agents on both sides: they log little, and have the Raft timing that Consul recommends for
+/// production.
+fn settings() -> Value {
+    json!({"log_level": "warn", "performance": {"raft_multiplier": 1}})
 }
 
-/// Starts a cluster of `count` servers that log little. The leader is the first.
-///
-/// # Errors
-///
-/// When the cluster does not come up.
-fn servers(side: Program, count: u8, settings: &Value) -> Result<Vec<Agent>> {
-    let network = Network::free()?;
-    let mut settings = settings.clone();
-    settings["log_level"] = "warn".into();
-    let start = |host| start_agent(network, host, side, Role::Server(count), &settings);
-    let mut servers = (1..=count).map(start).collect::<Result<Vec<_>>>()?;
-    servers.iter_mut().try_for_each(Agent::ready)?;
-    let leader = servers[0].http.get("/v1/status/leader")?;
-    let leads = |server: &Agent| leader == format!("{}:{}", server.gossip().ip(), network.ports.server);
-    let at = servers.iter().position(leads).ok_or_else(|| format!("{leader} leads, who is none of ours"))?;
-    servers.swap(0, at);
-    Ok(servers)
+/// A plain cluster of one side, with those [`settings`].
+fn cluster<'a>(side: Program) -> Builder<'a> {
+    Cluster::plain().program(side).settings(settings())
 }
 
-/// Starts a server that is a cluster by itself.
-///
-/// # Errors
-///
-/// As [`servers`].
-fn server(side: Program) -> Result<Agent> {
-    Ok(servers(side, 1, &json!({}))?.remove(0))
+/// Starts a cluster, and returns its servers. The leader is the first.
+fn servers(builder: Builder<'_>) -> Result<Vec<Agent>> {
+    let mut cluster = builder.start()?;
+    let leader = cluster.leader()?;
+    cluster.servers.swap(0, leader);
+    Ok(cluster.servers)
 }
 
 /// Calls `measure` for both sides in turns, with what belongs to the side, the number of the round, and its share of `span`. The

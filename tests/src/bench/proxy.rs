@@ -10,12 +10,12 @@ use std::{
 
 use serde_json::json;
 
-use super::{proc::Usage, table::Table};
+use super::{cluster, proc::Usage, table::Table};
 use crate::{
     Result,
-    cluster::{Agent, Role},
+    cluster::Cluster,
+    faults::side_by_side,
     mesh::{self, Plan, Proxy, Service},
-    ports::Network,
     subject::Program,
     wait,
 };
@@ -41,8 +41,8 @@ const CALLS: Figure = ("two proxies: new connections", "two agents as proxies: n
 struct Pair {
     proxy: Proxy,
     services: [Service; 2],
-    /// The agents of both services, and the server.
-    agents: Vec<Agent>,
+    /// Its clients are the agents of both services.
+    cluster: Cluster,
 }
 
 /// Measures memory, and then each load for `span`.
@@ -71,7 +71,7 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
 
 impl Pair {
     fn start(proxy: Proxy) -> Result<Self> {
-        let mut settings = json!({"log_level": "warn", "connect": {"enabled": true}});
+        let mut settings = json!({"connect": {"enabled": true}});
         let program = match proxy {
             Proxy::Command(program) => program,
             Proxy::Agent => {
@@ -79,21 +79,18 @@ impl Pair {
                 Program::Lictor
             }
         };
-        let network = Network::free()?;
-        let roles = [(2, Role::Client(1)), (3, Role::Client(1)), (1, Role::Server(1))];
-        let start = |(host, role)| super::start_agent(network, host, program, role, &settings);
-        let mut agents = roles.into_iter().map(start).collect::<Result<Vec<_>>>()?;
-        agents.iter_mut().try_for_each(Agent::ready)?;
-        let web = Service::start(&agents[0], proxy, Plan { name: "web", upstreams: &["db"], ..Plan::default() })?;
-        let db = Service::start(&agents[1], proxy, Plan { name: "db", ..Plan::default() })?;
+        let cluster = cluster(program).settings(settings).clients(2).start()?;
+        let web =
+            Service::start(&cluster.clients[0], proxy, Plan { name: "web", upstreams: &["db"], ..Plan::default() })?;
+        let db = Service::start(&cluster.clients[1], proxy, Plan { name: "db", ..Plan::default() })?;
         web.reaches("db")?;
-        Ok(Pair { proxy, services: [web, db], agents })
+        Ok(Pair { proxy, services: [web, db], cluster })
     }
 
     /// The private memory of one proxy in MiB: the mean of both.
     fn memory(&self) -> Result<f64> {
         let mut sum = 0.0;
-        for (service, agent) in self.services.iter().zip(&self.agents) {
+        for (service, agent) in self.services.iter().zip(&self.cluster.clients) {
             sum += Usage::of(service.command.as_ref().map_or(agent.id(), |command| command.process.id()))?.private;
         }
         Ok(sum / 2.0)
@@ -104,7 +101,7 @@ impl Pair {
         if self.proxy != Proxy::Agent {
             return self.memory();
         }
-        let agent = &self.agents[0];
+        let agent = &self.cluster.clients[0];
         let before = Usage::of(agent.id())?.private;
         let start = |number| {
             let plan = Plan { name: &format!("idle-{number}"), upstreams: &["db"], ..Plan::default() };
@@ -160,9 +157,6 @@ fn calls(address: SocketAddr, span: Duration) -> Result<f64> {
         }
         Ok(count)
     };
-    let count = thread::scope(|scope| {
-        let callers: Vec<_> = (0..CALLERS).map(|_| scope.spawn(caller)).collect();
-        callers.into_iter().map(|caller| caller.join().map_err(|_| "a caller has panicked")?).sum::<Result<u32>>()
-    })?;
+    let count: u32 = side_by_side(&[(); CALLERS], CALLERS, |()| caller())?.into_iter().sum();
     Ok(f64::from(count) / since.elapsed().as_secs_f64())
 }

@@ -2,18 +2,17 @@
 
 use std::{
     net::{SocketAddr, UdpSocket},
-    thread,
     time::{Duration, Instant},
 };
 
 use serde_json::json;
 
-use super::{SIDES, in_turns, load, proc::Usage, table::Table};
+use super::{SIDES, cluster, in_turns, load, proc::Usage, table::Table};
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT},
     dns::{self, RecordType},
-    ports::Network,
+    faults::side_by_side,
     subject::Program,
     wait,
 };
@@ -57,7 +56,8 @@ const QUESTIONS: [(&str, &str, RecordType); 4] = [
 /// When a cluster does not come up or refuses a request.
 pub fn run(table: &mut Table, span: Duration) -> Result<()> {
     let [ours, theirs] = SIDES.map(start);
-    in_turns(&[ours?, theirs?], span, |side, (server, client), _, span| {
+    in_turns(&[ours?, theirs?], span, |side, cluster, _, span| {
+        let (server, client) = (cluster.server(), &cluster.clients[0]);
         for (name, path) in READS {
             let paths: Vec<String> = (0..KEYS).map(|key| path.replace("NUMBER", &key.to_string())).collect();
             let before = Usage::of(server.id())?.cpu;
@@ -78,18 +78,14 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
 }
 
 /// Starts a server with what is read, and a client.
-fn start(side: Program) -> Result<(Agent, Agent)> {
-    let network = Network::free()?;
-    let settings = json!({ "log_level": "warn" });
-    let mut server = super::start_agent(network, 1, side, Role::Server(1), &settings)?;
-    server.ready()?;
-    let mut client = super::start_agent(network, 2, side, Role::Client(1), &settings)?;
-    client.ready()?;
-    fill(&server)?;
+fn start(side: Program) -> Result<Cluster> {
+    let cluster = cluster(side).clients(1).start()?;
+    fill(cluster.server())?;
+    let client = &cluster.clients[0];
     wait::until("DNS of the client", SETTLE_TIMEOUT, || {
         wait::check(!dns::ask(client.dns(), TEN, RecordType::Srv)?.records.is_empty(), || "no instances".to_owned())
     })?;
-    Ok((server, client))
+    Ok(cluster)
 }
 
 /// Writes the keys, a service with ten instances and one with a hundred.
@@ -136,11 +132,5 @@ fn questions(server: SocketAddr, name: &str, kind: RecordType, span: Duration) -
         }
         Ok(answers)
     };
-    thread::scope(|scope| {
-        // Errors leave the thread as text.
-        let one = || one().map_err(|error| error.to_string());
-        let threads: Vec<_> = (0..SOCKETS).map(|_| scope.spawn(one)).collect();
-        let counts = threads.into_iter().map(|thread| thread.join().map_err(|_| "a thread of the load panicked")?);
-        counts.sum::<std::result::Result<usize, String>>().map_err(Into::into)
-    })
+    Ok(side_by_side(&[(); SOCKETS], SOCKETS, |()| one())?.into_iter().sum())
 }

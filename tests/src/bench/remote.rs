@@ -20,6 +20,7 @@ use crate::{
     Result,
     channel::{self, Channel, HEARTBEAT},
     cluster::Cluster,
+    faults::side_by_side,
     http::{list, text},
     mesh::allow_many_connections,
     ports::Network,
@@ -110,8 +111,7 @@ fn measure(cluster: &mut Cluster, fleet: &Fleet, boards: usize, span: Duration, 
         let former = std::mem::replace(&mut indexes, passing(cluster)?);
         Ok(boards - indexes.iter().filter(|(node, index)| former.get(*node) == Some(index)).count())
     };
-    let address = cluster.get("/v1/status/leader")?.as_str().unwrap_or_default().parse::<SocketAddr>()?;
-    let leader = fleet.servers.iter().position(|server| server.ip() == address.ip()).ok_or("an unknown leader")?;
+    let leader = cluster.leader()?;
     cluster.servers[leader].kill()?;
     roll_call("the leader was killed")?;
     cluster.servers[leader].restart()?;
@@ -146,7 +146,7 @@ fn find_times(cluster: &Cluster, boards: usize) -> Result<[Duration; 3]> {
     for number in 0..SITE_SIZE.min(boards) {
         let instance =
             json!({"Node": format!("board-{number}"), "SkipNodeUpdate": true, "Service": {"Service": "local"}});
-        cluster.request("PUT", "/v1/catalog/register", &instance.to_string())?;
+        cluster.put("/v1/catalog/register", &instance)?;
     }
     let median = |name: &str, flags: &[&str], service: &str| -> Result<Duration> {
         let token = Settings::decode(&cluster.provision(name, flags)?)?.token.to_owned();
@@ -210,22 +210,18 @@ fn provision(cluster: &Cluster, boards: usize) -> Result<Vec<(usize, String)>> {
     let rules = rules.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join("\n");
     let role = |site: usize| json!({ "Name": format!("lictor-site-site-{site}") });
     for site in 0..boards.div_ceil(SITE_SIZE) {
-        cluster.request("PUT", "/v1/acl/role", &role(site).to_string())?;
+        cluster.put("/v1/acl/role", &role(site))?;
     }
     let create = |number: usize| -> Result<_> {
         let name = format!("board-{number}");
         let (policy, about) = (format!("lictor-board-{name}"), format!("board {name}"));
         let body = json!({"Name": policy, "Description": about, "Rules": rules.replace("NAME", &name)});
-        let id = cluster.request("PUT", "/v1/acl/policy", &body.to_string())?["ID"].take();
+        let id = cluster.put("/v1/acl/policy", &body)?["ID"].take();
         let roles = json!([{"Name": "lictor-board"}, role(number / SITE_SIZE)]);
         let body = json!({"Description": about, "Policies": [{"ID": id}], "Roles": roles});
-        Ok((number, text(&cluster.request("PUT", "/v1/acl/token", &body.to_string())?, "SecretID").to_owned()))
+        Ok((number, text(&cluster.put("/v1/acl/token", &body)?, "SecretID").to_owned()))
     };
-    thread::scope(|scope| {
-        let share = |first| scope.spawn(move || Vec::from_iter((first..boards).step_by(PROVISIONERS).map(create)));
-        let threads = Vec::from_iter((0..PROVISIONERS).map(share));
-        threads.into_iter().flat_map(|thread| thread.join().expect("it does not panic")).collect()
-    })
+    side_by_side(&Vec::from_iter(0..boards), PROVISIONERS, |number| create(*number))
 }
 
 struct Board<'a> {

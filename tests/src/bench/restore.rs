@@ -7,7 +7,7 @@ use agent_core::rand::Rng;
 use super::{
     SIDES,
     catalog::{register, registrations},
-    load, server,
+    cluster, load,
     table::Table,
 };
 use crate::{Result, cluster::Agent, http::Client, subject::Program};
@@ -26,7 +26,7 @@ const LIMIT: Duration = Duration::from_secs(300);
 pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     let bodies = registrations(nodes);
     for side in SIDES {
-        let keys = server(side)?;
+        let keys = cluster(side).start_server()?;
         load::each(nodes / 20, keys.http.address(), |connection, number| {
             // Such values cannot be compressed, like certificates in DER or archives.
             let mut seed = [1; 32];
@@ -38,7 +38,7 @@ pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
         restore(table, ["large values: snapshot", "large values: restore"], side, &keys)?;
         drop(keys);
 
-        let catalog = server(side)?;
+        let catalog = cluster(side).start_server()?;
         register(&catalog, &bodies[..nodes / 10])?;
         restore(table, ["a tenth of the catalog: snapshot", "a tenth of the catalog: restore"], side, &catalog)?;
         register(&catalog, &bodies[nodes / 10..])?;

@@ -4,13 +4,8 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use super::{SIDES, load, measured, proc::Usage, table::Table};
-use crate::{
-    Result,
-    cluster::{Role, SETTLE_TIMEOUT},
-    ports::Network,
-    wait,
-};
+use super::{SIDES, cluster, load, measured, proc::Usage, table::Table};
+use crate::{Result, cluster::SETTLE_TIMEOUT};
 
 /// Registers a service for every five of `nodes` at the client of a single server, and then deregisters them.
 ///
@@ -20,14 +15,8 @@ use crate::{
 pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     let count = nodes / 5;
     for side in SIDES {
-        let (network, settings) = (Network::free()?, json!({ "log_level": "warn" }));
-        let mut server = super::start_agent(network, 1, side, Role::Server(1), &settings)?;
-        server.ready()?;
-        let mut client = super::start_agent(network, 2, side, Role::Client(1), &settings)?;
-        client.ready()?;
-        wait::until("the client's health", SETTLE_TIMEOUT, || {
-            server.shows_check(&client.name, "serfHealth", "passing")
-        })?;
+        let cluster = cluster(side).clients(1).start()?;
+        let (server, client) = (cluster.server(), &cluster.clients[0]);
         let cpu = || -> Result<f64> { Ok(Usage::of(server.id())?.cpu + Usage::of(client.id())?.cpu) };
         // A blocking read would be answered after each change, and cost more than the change.
         let catalog_has = |wanted: usize| {
@@ -51,12 +40,8 @@ pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
         catalog_has(count)?;
         let between = cpu()?;
         table.put("services at a client: processor time to register", "s", side, between - before);
-        table.put(
-            "services at a client: growth of its private memory",
-            "MiB",
-            side,
-            Usage::of(client.id())?.private - memory,
-        );
+        let growth = Usage::of(client.id())?.private - memory;
+        table.put("services at a client: growth of its private memory", "MiB", side, growth);
 
         load::each(count, client.http.address(), |connection, number| {
             connection.request("PUT", &format!("/v1/agent/service/deregister/web-{number}"), "")

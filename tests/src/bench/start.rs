@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::{SIDES, measured, table::Table};
+use super::{SIDES, measured, settings, table::Table};
 use crate::{
     Result,
-    cluster::{Role, START_TIMEOUT, Status},
+    cluster::{Agent, Role, START_TIMEOUT, Status},
     dns, ports,
 };
 
@@ -28,15 +28,14 @@ pub fn run(table: &mut Table, rounds: usize) -> Result<()> {
         for turn in 0..SIDES.len() {
             let side = SIDES[(round + turn) % SIDES.len()];
             let network = ports::Network::free()?;
-            let quiet = json!({ "log_level": "warn" });
             let started = Instant::now();
-            let server = super::start_agent(network, 1, side, Role::Server(1), &quiet)?;
+            let server = Agent::start(network, 1, side, Role::Server(1), &settings())?;
             let ms = |time: Duration| time.as_secs_f64() * 1e3;
             let write = || server.http.put("/v1/kv/first", "x").map(|_| ());
             table.put("lone server to first write", "ms", side, ms(measured(started, START_TIMEOUT, write)?));
 
             let started = Instant::now();
-            let client = super::start_agent(network, 2, side, Role::Client(1), &quiet)?;
+            let client = Agent::start(network, 2, side, Role::Client(1), &settings())?;
             let alive = measured(started, JOIN_TIMEOUT, || server.sees(&client.name, Status::Alive))?;
             table.put("client from start to alive", "ms", side, ms(alive));
             measured(started, JOIN_TIMEOUT, || server.shows_check(&client.name, "serfHealth", "passing"))?;

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use super::{
     catalog::{register, registrations},
+    cluster,
     load::{self, Connection},
-    millis, server,
+    millis,
     table::Table,
 };
 use crate::{
@@ -42,7 +43,7 @@ const LISTS: [(&str, &str); 4] = [
 /// When the server does not come up, refuses a request, or answers without timelines.
 pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     let side = Program::Lictor;
-    let server = server(side)?;
+    let server = cluster(side).start_server()?;
     let client = Client::with_limit(server.http.address(), TIMEOUT);
     register(&server, &registrations(nodes))?;
     let last = format!("/v1/health/history?node=node-{}", nodes - 1);

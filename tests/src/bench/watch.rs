@@ -9,8 +9,8 @@ use std::{
 
 use serde_json::json;
 
-use super::{SIDES, proc::Usage, table::Table};
-use crate::{Result, cluster::Role, ports::Network};
+use super::{SIDES, cluster, proc::Usage, table::Table};
+use crate::Result;
 
 /// Longest wait for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -26,9 +26,8 @@ const QUIET_TIME: Duration = Duration::from_secs(2);
 /// When a server does not come up, or a watcher is woken early or not at all.
 pub fn run(table: &mut Table, watchers: usize) -> Result<()> {
     for side in SIDES {
-        let settings = json!({ "log_level": "warn", "limits": { "http_max_conns_per_client": watchers + 100 } });
-        let mut server = super::start_agent(Network::free()?, 1, side, Role::Server(1), &settings)?;
-        server.ready()?;
+        let limits = json!({ "limits": { "http_max_conns_per_client": watchers + 100 } });
+        let server = cluster(side).settings(limits).start_server()?;
         server.http.put("/v1/kv/watched", "before")?;
         let index = server.http.ask("/v1/kv/watched")?.index.ok_or("no index in the answer")?;
         thread::sleep(QUIET_TIME);
@@ -45,12 +44,8 @@ pub fn run(table: &mut Table, watchers: usize) -> Result<()> {
         }
         thread::sleep(QUIET_TIME);
         let blocked = Usage::of(server.id())?;
-        table.put(
-            "memory per waiting read",
-            "KiB",
-            side,
-            (blocked.resident - before.resident) * 1024.0 / watchers as f64,
-        );
+        let growth = (blocked.resident - before.resident) * 1024.0;
+        table.put("memory per waiting read", "KiB", side, growth / watchers as f64);
 
         let written = Instant::now();
         server.http.put("/v1/kv/watched", "after")?;

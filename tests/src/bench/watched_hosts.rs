@@ -11,7 +11,7 @@ use std::{
 
 use serde_json::json;
 
-use super::{proc::Usage, servers, table::Table};
+use super::{cluster, proc::Usage, servers, table::Table};
 use crate::{
     Result,
     cluster::{Agent, SETTLE_TIMEOUT},
@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 ///
 /// When a cluster does not come up, or its checks do not pass.
 pub fn run(table: &mut Table, span: Duration) -> Result<()> {
-    let start = || servers(Program::Lictor, 3, &json!({}));
+    let start = || servers(cluster(Program::Lictor).servers(3));
     let clusters = [start()?, start()?, start()?];
     let [_, with_agent, watching] = &clusters;
     let pages = [register(&with_agent[0], "agent")?, register(&watching[0], "servers")?];

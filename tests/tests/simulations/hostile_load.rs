@@ -1,22 +1,18 @@
 //! Hostile messages are sent to a server, a client, a member of an encrypted pool and a board, all at the same time.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use agent_core::wire::crypt::Key;
 use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
     bench::proc::Usage,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
+    cluster::{Agent, Cluster, KEY, KEY_BYTES, Role, SETTLE_TIMEOUT, Status},
+    faults::side_by_side,
     hostile::{Attacker, Report, Siege, Victim},
     http::list,
-    ports,
-    qemu::{Board, Forward, Network},
+    qemu::LM3S6965EVB,
     repetitions,
-    scenario::{KEY, KEY_BYTES},
     subject::Program,
     wait,
 };
@@ -25,34 +21,19 @@ use serde_json::json;
 /// The datacenter of the agents. Captured messages have another one, so their members are not accepted.
 const DATACENTER: &str = "dc9";
 const BOARD: &str = "board-load";
-/// The host of the attackers, which no agent shares. Invented members have random ports on the agents' addresses. If one had
-/// the address of an innocent socket, it would be correct to send gossip there.
-const ATTACKER: u8 = 5;
 /// Connections from other programs. An agent's gossip has room for 256.
 const STRANGERS: usize = 200;
 /// Anonymous memory in MiB that an agent may keep after the attack. The pages of the program come and go by themselves.
 const KEPT: f64 = 4.0;
 
 #[test]
-fn a_million_hostile_messages_harm_nobody() {
-    run().unwrap();
-}
-
-fn run() -> Result<()> {
-    let network = ports::Network::free()?;
-    let plain = json!({ "datacenter": DATACENTER });
-    let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &plain)?;
-    let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &plain)?;
+fn a_million_hostile_messages_harm_nobody() -> Result<()> {
+    let cluster = Cluster::plain().settings(json!({ "datacenter": DATACENTER })).clients(1).start()?;
+    let (server, client) = (cluster.server(), &cluster.clients[0]);
     let alone = json!({ "lictor": { "serf_only": true }, "encrypt": KEY, "retry_join": [] });
-    let keyed = Agent::start(network, 4, Program::Lictor, Role::Client(1), &alone)?;
-    let forward = Forward::new(&network, 3);
-    let seed = server.gossip().to_string();
-    let mut settings =
-        Settings { node_name: BOARD, datacenter: DATACENTER, advertise: forward.advertise(), ..Settings::default() };
-    settings.seeds.push(&seed).map_err(|_| "more than four seeds")?;
-    let board = Board::start(8, Network::Forward(forward), &settings);
-    server.ready()?;
-    client.ready()?;
+    let keyed = Agent::start(cluster.network, cluster.next_host(), Program::Lictor, Role::Client(1), &alone)?;
+    let settings = Settings { datacenter: DATACENTER, ..cluster.board_settings(BOARD) };
+    let board = cluster.add_board_with_settings(&LM3S6965EVB, settings)?;
     let well = || {
         for name in [&client.name, BOARD] {
             server.sees(name, Status::Alive)?;
@@ -63,7 +44,7 @@ fn run() -> Result<()> {
     };
     wait::until("the cluster", SETTLE_TIMEOUT, well)?;
 
-    let agents = [&server, &client, &keyed];
+    let agents = [server, client, &keyed];
     let before = agents.map(|agent| Usage::of(agent.id()).map(|usage| usage.anonymous));
     let start = Instant::now();
     let victim = |agent: &Agent, key| Victim {
@@ -73,21 +54,21 @@ fn run() -> Result<()> {
         burst: 64,
         datacenter: DATACENTER,
     };
-    let mut victims = vec![victim(&server, None), victim(&client, None), victim(&keyed, Key::new(&KEY_BYTES))];
-    let door = (forward.address, forward.gossip).into();
+    let mut victims = vec![victim(server, None), victim(client, None), victim(&keyed, Key::new(&KEY_BYTES))];
+    let door = (cluster.address_of(&board), cluster.network.ports.serf_lan).into();
     victims.push(Victim { name: BOARD.into(), door, key: None, burst: 8, datacenter: DATACENTER });
     let (for_agents, for_board) = (repetitions(20_000, 300_000) as usize, repetitions(6_000, 100_000) as usize);
-    let reports = thread::scope(|scope| {
-        let attack = |(seed, victim): (u8, &Victim)| -> Result<Report> {
-            let count = if victim.name == BOARD { for_board } else { for_agents };
-            Attacker::new(seed, network.address(ATTACKER), DATACENTER)?.attack(victim, count)
-        };
-        let attacks: Vec<_> = (1..).zip(&victims).map(|pair| scope.spawn(move || attack(pair))).collect();
-        attacks.into_iter().map(|attack| attack.join().map_err(|_| "an attack panicked")?).collect::<Result<Vec<_>>>()
+    // The host of the attackers, which no agent shares. Invented members have random ports on the agents' addresses. If one had
+    // the address of an innocent socket, it would be correct to send gossip there.
+    let attacker = cluster.network.address(cluster.next_host());
+    let attacks = Vec::from_iter((1..).zip(&victims));
+    let reports = side_by_side(&attacks, attacks.len(), |&(seed, victim)| {
+        let count = if victim.name == BOARD { for_board } else { for_agents };
+        Ok((victim, Attacker::new(seed, attacker, DATACENTER)?.attack(victim, count)?))
     })?;
 
     println!("the attack took {} s", start.elapsed().as_secs());
-    for (victim, report) in victims.iter().zip(&reports) {
+    for (victim, report) in &reports {
         println!("{}: {report:?}", victim.name);
         // The machine may also be compiling, so one ping in a hundred may be late.
         let (late, pings) = (report.late, report.pings);
@@ -114,7 +95,7 @@ fn run() -> Result<()> {
     wait::check(board.count_logged("settings:") <= 1 && !board.has_logged("panic at"), || "the board fell".into())?;
     board.note_stack()?;
 
-    joins_among_strangers(&client, &server)?;
+    joins_among_strangers(client, server)?;
     // This is logged once a minute, however many messages there are.
     let (foreign, minutes) =
         (keyed.log().matches("cannot be decrypted with our keys").count(), start.elapsed().as_secs() / 60);
