@@ -1,19 +1,14 @@
 //! The token of `acl on-call` does its job, and nothing else.
 
-use std::time::Duration;
-
 use agent_tests::{
     Result,
-    cluster::Cluster,
-    cluster::{Agent, Role},
+    cli::is_refused,
+    cluster::{Cluster, SETTLE_TIMEOUT},
     http::{list, text},
-    ports::Network,
     subject::Program,
     wait,
 };
-use serde_json::{Value, json};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
+use serde_json::json;
 
 /// Method, path and body of what the token must be refused.
 const REFUSED: [(&str, &str, &str); 30] = [
@@ -51,14 +46,12 @@ const REFUSED: [(&str, &str, &str); 30] = [
 
 #[test]
 fn the_token_reads_health_and_silences_and_is_refused_the_rest() -> Result<()> {
-    let mut cluster = Cluster::secure().settings(json!({"connect": {"enabled": true}})).start()?;
+    let cluster = Cluster::secure().settings(json!({"connect": {"enabled": true}})).start()?;
     let oven = json!({"Node": "oven", "Address": "10.0.0.7", "NodeMeta": {"board": "pico-w", "site": "north"}});
-    cluster.request("PUT", "/v1/catalog/register", &oven.to_string())?;
-    cluster.manage(&["kv", "put", "secret", "1"])?;
-    cluster.manage(&["intention", "create", "web", "db"])?;
-    let create = |name| -> Result<Value> {
-        Ok(serde_json::from_str(&cluster.run(&["acl", "on-call", "-cluster=cluster", "-format=json", name])?)?)
-    };
+    cluster.put("/v1/catalog/register", &oven)?;
+    cluster.manage("kv put secret 1")?;
+    cluster.manage("intention create web db")?;
+    let create = |name: &str| cluster.cli().json(&format!("acl on-call -cluster=cluster -format=json {name}"));
     let alice = create("alice")?;
     assert_eq!(create("bob")?["Policies"], alice["Policies"]);
     let secret = text(&alice, "SecretID");
@@ -75,12 +68,11 @@ fn the_token_reads_health_and_silences_and_is_refused_the_rest() -> Result<()> {
 
     assert_eq!(read("internal/ui/overview")?["Hidden"], false);
     assert_eq!(read("internal/ui/list/alerts")?["Hidden"], false);
-    assert_eq!(wait::until("the history", TIMEOUT, || read("health/history?node=oven&site=north"))?["Site"], "north");
-    let token = format!("-token={secret}");
-    cluster.run(&["silence", &token, "oven", "-until=1h", "-reason=repair"])?;
-    cluster.run(&["silence", &token, "oven", "-end"])?;
-    let refusal = cluster.run(&["silence", "oven", "-until=1h", "-reason=repair"]).unwrap_err().to_string();
-    assert!(refusal.contains("Missing on_call:write or operator:write"), "{refusal}");
+    let history = wait::until("the history", SETTLE_TIMEOUT, || read("health/history?node=oven&site=north"))?;
+    assert_eq!(history["Site"], "north");
+    cluster.run(&format!("silence -token={secret} oven -until=1h -reason=repair"))?;
+    cluster.run(&format!("silence -token={secret} oven -end"))?;
+    is_refused(cluster.run("silence oven -until=1h -reason=repair"), "Missing on_call:write or operator:write")?;
     // This board has no firmware, so the request gets as far as that.
     for action in ["identify", "restart"] {
         assert_eq!(server.http.send("PUT", &format!("/v1/operator/board/{action}/oven"), secret, "")?.status(), 409);
@@ -91,17 +83,14 @@ fn the_token_reads_health_and_silences_and_is_refused_the_rest() -> Result<()> {
 #[test]
 fn consul_restores_a_backup_with_the_token_and_ignores_its_rule() -> Result<()> {
     let cluster = Cluster::secure().start()?;
-    let alice: Value = serde_json::from_str(&cluster.manage(&["acl", "on-call", "-format=json", "alice"])?)?;
-    cluster.manage(&["snapshot", "save", "backup.snap"])?;
+    let alice = cluster.manager().json("acl on-call -format=json alice")?;
+    cluster.manage("snapshot save backup.snap")?;
     let acl = json!({"enabled": true, "default_policy": "deny", "tokens": {"master": cluster.token}});
-    let mut consul = Agent::start(Network::free()?, 1, Program::Consul, Role::Server(1), &json!({"acl": acl}))?;
-    let archive = std::fs::read(cluster.path("backup.snap"))?;
-    wait::until("the restore", TIMEOUT, || {
-        consul.http.put_bytes(&format!("/v1/snapshot?token={}", cluster.token), &archive)
-    })?;
+    let mut consul = Cluster::plain().program(Program::Consul).settings(json!({"acl": acl})).start_server()?;
+    consul.restore(&std::fs::read(cluster.path("backup.snap"))?)?;
     let secret = text(&alice, "SecretID");
-    wait::until("the token", TIMEOUT, || {
-        let nodes = consul.http.get(&format!("/v1/catalog/nodes?token={secret}"))?;
+    wait::until("the token", SETTLE_TIMEOUT, || {
+        let nodes = consul.http.with_token(secret).get("/v1/catalog/nodes")?;
         wait::check(!list(&nodes).is_empty(), || nodes.to_string())
     })?;
     assert_eq!(consul.http.send("GET", "/v1/operator/raft/configuration", secret, "")?.status(), 403);

@@ -2,15 +2,13 @@
 
 use std::{
     fs,
-    process::Command,
     time::{Duration, UNIX_EPOCH},
 };
 
 use agent_tests::{
     Result,
-    clock::Clock,
-    cluster::{Agent, Own, Role},
-    ports::Network,
+    cli::Cli,
+    cluster::{Agent, Cluster, Role},
     subject::Program,
     wait,
 };
@@ -24,11 +22,8 @@ const HOUR_MILLIS: i64 = 3_600_000;
 
 /// A server with a clock of its own, and the check `backup`, which starts as passing.
 fn server(ttl: &str) -> Result<Agent> {
-    let own = Own { clock: Some(Clock::new()?), ..Own::default() };
     let settings = json!({"node_name": "nas", "checks": [{"name": "backup", "ttl": ttl, "status": "passing"}]});
-    let mut agent = Agent::start_by(own, Network::free()?, 1, Program::Lictor, Role::Server(1), &settings)?;
-    agent.ready()?;
-    Ok(agent)
+    Cluster::plain().clocks().timeout(TIMEOUT).settings(settings).start_server()
 }
 
 /// Waits until the agent has stored a report with this status.
@@ -58,7 +53,7 @@ fn a_job_that_never_reports_fails_although_the_agent_restarts_with_wrong_clocks(
         assert_eq!(status_after_power_cut(&mut agent, hours)?, "passing");
     }
     agent.set_clock(26 * HOUR_MILLIS)?;
-    wait::until("the expiry", GRACE + TIMEOUT, || agent.shows_check("nas", "backup", "critical"))
+    agent.node("nas").within(GRACE + TIMEOUT).wait_for_check("backup", "critical")
 }
 
 #[test]
@@ -79,8 +74,7 @@ fn an_expired_ttl_stays_expired_until_its_next_report() -> Result<()> {
 fn a_client_that_starts_in_1970_reports_its_checks_over_tls_and_names_its_clock() -> Result<()> {
     let folder = tempfile::tempdir()?;
     for line in ["tls ca create", "tls cert create -server", "tls cert create -client"] {
-        let output = Command::new(Program::Lictor.program()?).args(line.split(' ')).current_dir(&folder).output()?;
-        wait::check(output.status.success(), || format!("{output:?}"))?;
+        Cli::new(&Program::Lictor.program()?, folder.path()).run(line)?;
     }
     let settings = |role: &str| {
         json!({
@@ -91,39 +85,29 @@ fn a_client_that_starts_in_1970_reports_its_checks_over_tls_and_names_its_clock(
             "checks": [{"name": "backup", "ttl": "1h", "status": "passing"}],
         })
     };
-    let network = Network::free()?;
-    let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings("server"))?;
-    server.ready()?;
-    let own = Own { clock: Some(Clock::new()?), ..Own::default() };
-    let mut client = Agent::start_by(own, network, 2, Program::Lictor, Role::Client(1), &settings("client"))?;
-    wait::until("the check", TIMEOUT, || server.shows_check(&client.name, "backup", "passing"))?;
+    let cluster = Cluster::plain().clocks().timeout(TIMEOUT).server_settings(settings("server")).start()?;
+    let mut client = cluster.start_agent(Program::Lictor, Role::Client(1), &settings("client"))?;
+    cluster.node(&client.name).wait_for_check("backup", "passing")?;
 
     let hours_since_1970 = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())? / HOUR_MILLIS;
     status_after_power_cut(&mut client, -hours_since_1970)?;
     wait::until("the warning", TIMEOUT, || {
-        let overview = server.http.get("/v1/internal/ui/overview")?.to_string();
+        let overview = cluster.get("/v1/internal/ui/overview")?.to_string();
         wait::check(overview.contains("its clock is behind"), || overview)
     })?;
     client.http.put("/v1/agent/check/fail/backup", "")?;
-    wait::until("the failure", TIMEOUT, || server.shows_check(&client.name, "backup", "critical"))
+    cluster.node(&client.name).wait_for_check("backup", "critical")
 }
 
 #[test]
 fn agents_are_asked_for_a_sync_more_than_once_after_a_restore() -> Result<()> {
     let agent = server("1h")?;
-    let shows = |status| wait::until(status, TIMEOUT, || agent.shows_check("nas", "backup", status));
-    let snapshot = agent.data("backup.snap").display().to_string();
+    let shows = |status| agent.node("nas").wait_for_check("backup", status);
     shows("passing")?;
-    let run = |action| -> Result<()> {
-        let address = format!("-http-addr={}", agent.http.address());
-        let output =
-            Command::new(Program::Lictor.program()?).args(["snapshot", action, &address, &snapshot]).output()?;
-        wait::check(output.status.success(), || format!("{output:?}"))
-    };
-    run("save")?;
+    agent.cli().run("snapshot save backup.snap")?;
     agent.http.put("/v1/agent/check/fail/backup", "")?;
     shows("critical")?;
-    run("restore")?;
+    agent.cli().run("snapshot restore backup.snap")?;
     // The catalog is as wrong again as if the agent had missed the request. The start of a server also causes syncs.
     let stale = json!({"Node": "nas", "SkipNodeUpdate": true, "Check": {"Name": "backup", "Status": "passing"}});
     for _ in 0..2 {

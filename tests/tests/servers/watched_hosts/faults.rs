@@ -8,18 +8,14 @@ use std::{
     time::Instant,
 };
 
-use agent_tests::{
-    cluster::{Agent, Role},
-    ports::Network,
-    subject::Program,
-};
+use agent_tests::{cluster::Role, subject::Program};
 use serde_json::json;
 
 use super::*;
 
-fn lists(cluster: &Cluster, server: &Agent, words: &str) -> Result<()> {
+fn lists(cluster: &Cluster, words: &str) -> Result<()> {
     wait::until(words, SETTLE_TIMEOUT, || {
-        let listed = run_as(cluster, server, &cluster.token, "services list")?;
+        let listed = cluster.manage("services list")?;
         wait::check(listed.lines().any(|line| line.starts_with("nas ") && line.contains(words)), || listed)
     })
 }
@@ -27,10 +23,9 @@ fn lists(cluster: &Cluster, server: &Agent, words: &str) -> Result<()> {
 #[test]
 fn another_server_takes_over_and_without_a_leader_the_host_is_unknown() -> Result<()> {
     let (mut cluster, page) = (Cluster::secure().servers(3).start()?, Receiver::start()?);
-    let leader = cluster.get("/v1/status/leader")?;
-    let leads = |server: &Agent| leader.as_str().unwrap().starts_with(&format!("{}:", server.dns().ip()));
-    cluster.servers.sort_by_key(leads);
-    run_as(&cluster, &cluster.servers[2], &cluster.token, &register("nas", &page))?;
+    let leader = cluster.leader()?;
+    cluster.servers.swap(2, leader);
+    cluster.servers[2].cli().run(&register("nas", &page))?;
     wait::until("the name", SETTLE_TIMEOUT, || resolves(&cluster.servers[0], "nas.service.consul"))?;
 
     cluster.servers[2].kill()?;
@@ -43,31 +38,36 @@ fn another_server_takes_over_and_without_a_leader_the_host_is_unknown() -> Resul
     assert!(list(&history["Entries"]).iter().all(|entry| entry["Type"] != "problem"), "{history}");
     for (is_down, status) in [(true, "critical"), (false, "passing")] {
         page.set_down(is_down);
-        becomes(&cluster, "nas", status)?;
+        cluster.node("nas").wait_for_check(CHECK, status)?;
     }
 
     cluster.servers[1].kill()?;
-    lists(&cluster, &cluster.servers[0], "1 unknown")?;
+    lists(&cluster, "1 unknown")?;
     resolves(&cluster.servers[0], "nas.service.consul")?;
     cluster.servers[1].restart()?;
-    lists(&cluster, &cluster.servers[0], "1 of 1 healthy")
+    lists(&cluster, "1 of 1 healthy")
+}
+
+/// Replaces a page by a port that accepts connections, and never answers.
+fn silence(page: Receiver) -> Result<TcpListener> {
+    let address = page.url("").replace("http://", "");
+    drop(page);
+    wait::until("the port", SETTLE_TIMEOUT, || Ok(TcpListener::bind(&address)?))
 }
 
 #[test]
 fn a_restored_host_is_unknown_until_its_first_result() -> Result<()> {
     let (cluster, page) = (Cluster::secure().start()?, Receiver::start()?);
-    run(&cluster, &(register("nas", &page) + " -timeout=1m"))?;
-    run(&cluster, "snapshot save backup")?;
-    run(&cluster, "services deregister -id=nas")?;
-    let address = page.url("").replace("http://", "");
-    drop(page);
-    let silent = wait::until("the port", SETTLE_TIMEOUT, || Ok(TcpListener::bind(&address)?))?;
+    cluster.manage(&(register("nas", &page) + " -timeout=1m"))?;
+    cluster.manage("snapshot save backup")?;
+    cluster.manage("services deregister -id=nas")?;
+    let silent = silence(page)?;
 
-    run(&cluster, "snapshot restore backup")?;
-    has(&run(&cluster, "services list")?, "1 unknown");
-    has(&run(&cluster, "status")?, "not checked");
+    cluster.manage("snapshot restore backup")?;
+    has(&cluster.manage("services list")?, "1 unknown")?;
+    has(&cluster.manage("status")?, "not checked")?;
     drop(silent);
-    becomes(&cluster, "nas", "critical")
+    cluster.node("nas").wait_for_check(CHECK, "critical")
 }
 
 /// Reads an HTTP request, and answers it with this status.
@@ -90,7 +90,7 @@ fn a_slow_trial_does_not_replace_a_newer_result() -> Result<()> {
     let line = format!("services register -name=nas -address=127.0.0.1 -port={port} -http=/ -interval=1s -timeout=1m");
     let register_with_passing_trial = |meanwhile: &dyn Fn() -> Result<()>| {
         thread::scope(|scope| {
-            scope.spawn(|| run(&cluster, &line).unwrap());
+            scope.spawn(|| cluster.manage(&line).unwrap());
             let trial = next_request()?;
             meanwhile()?;
             answer(trial, 200)
@@ -116,95 +116,77 @@ fn a_slow_trial_does_not_replace_a_newer_result() -> Result<()> {
     cluster.shows_check("nas", CHECK, "passing")
 }
 
-fn send_alerts(cluster: &Cluster, receiver: &Receiver, after: &str) -> Result<()> {
-    let notify = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": after}}});
-    fs::write(cluster.servers[0].path("notify.json"), notify.to_string())?;
-    run(cluster, "reload").map(drop)
-}
-
-/// Waits until the messages about `host` have exactly these statuses.
-fn receives(receiver: &Receiver, host: &str, statuses: &[&str]) -> Result<()> {
-    wait::until(&format!("the alerts of {host}"), SETTLE_TIMEOUT, || {
-        let mut all = receiver.messages();
-        all.retain(|message| list(&message["alerts"]).iter().any(|alert| alert["node"] == host));
-        wait::check(all.iter().map(|it| text(it, "status")).eq(statuses.iter().copied()), || format!("{all:?}"))
-    })
-}
-
 #[test]
 fn a_restore_only_repeats_the_alerts_of_hosts_that_still_fail() -> Result<()> {
-    restore_two_failures(|cluster, _| run(cluster, "snapshot restore backup").map(drop))
+    restore_two_failures(|cluster| cluster.manage("snapshot restore backup").map(drop))
 }
 
 #[test]
 fn a_leader_that_takes_over_after_a_restore_counts_from_that_restore() -> Result<()> {
-    restore_two_failures(|cluster, receiver| {
+    restore_two_failures(|cluster| {
         // A leader that gets a receiver takes the alerts over, as it does after an election.
         fs::write(cluster.servers[0].path("notify.json"), "{}")?;
-        run(cluster, "reload")?;
-        run(cluster, "snapshot restore backup")?;
-        becomes(cluster, "nas", "passing")?;
-        send_alerts(cluster, receiver, "6s")
+        cluster.manage("reload")?;
+        cluster.manage("snapshot restore backup")?;
+        cluster.node("nas").wait_for_check(CHECK, "passing")?;
+        cluster.enable_alerts("6s")
     })
 }
 
 /// Saves the snapshot `backup` with the alerts of two hosts. Only one of them still fails when `restore` is called.
-fn restore_two_failures(restore: impl FnOnce(&Cluster, &Receiver) -> Result<()>) -> Result<()> {
-    let (cluster, receiver) = (Cluster::secure().start()?, Receiver::start()?);
+fn restore_two_failures(restore: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
+    let cluster = Cluster::secure().alerts("6s").start()?;
     let (nas, printer) = (Receiver::start()?, Receiver::start()?);
-    send_alerts(&cluster, &receiver, "6s")?;
     for (host, page) in [("nas", &nas), ("printer", &printer)] {
         page.set_down(true);
-        run(&cluster, &register(host, page))?;
+        cluster.manage(&register(host, page))?;
     }
     wait::until("two confirmed alerts", SETTLE_TIMEOUT, || {
         let record = cluster.get("/v1/kv/lictor/alerts?raw")?;
         let of_hosts = list(&record["open"]).iter().filter(|alert| alert["check"] == CHECK).count();
         wait::check(of_hosts == 2 && list(&record["queue"]).is_empty(), || record.to_string())
     })?;
-    run(&cluster, "snapshot save backup")?;
+    cluster.manage("snapshot save backup")?;
     nas.set_down(false);
-    run(&cluster, "services deregister -id=printer")?;
-    receives(&receiver, "nas", &["firing", "resolved"])?;
-    receives(&receiver, "printer", &["firing", "resolved"])?;
+    cluster.manage("services deregister -id=printer")?;
+    cluster.receiver.wait_for_alerts("nas", &["firing", "resolved"])?;
+    cluster.receiver.wait_for_alerts("printer", &["firing", "resolved"])?;
 
     let restored = Instant::now();
-    restore(&cluster, &receiver)?;
-    receives(&receiver, "printer", &["firing", "resolved", "firing"])?;
+    restore(&cluster)?;
+    cluster.receiver.wait_for_alerts("printer", &["firing", "resolved", "firing"])?;
     printer.set_down(false);
-    receives(&receiver, "printer", &["firing", "resolved", "firing", "resolved"])?;
-    let messages = receiver.messages();
+    cluster.receiver.wait_for_alerts("printer", &["firing", "resolved", "firing", "resolved"])?;
+    let messages = cluster.receiver.messages();
     let end = messages.iter().flat_map(|message| list(&message["alerts"])).rfind(|alert| alert["node"] == "printer");
     assert!(end.unwrap()["duration"].as_u64().unwrap() <= restored.elapsed().as_secs(), "{messages:?}");
-    becomes(&cluster, "nas", "passing")?;
-    receives(&receiver, "nas", &["firing", "resolved"])
+    cluster.node("nas").wait_for_check(CHECK, "passing")?;
+    cluster.receiver.wait_for_alerts("nas", &["firing", "resolved"]).map(drop)
 }
 
 #[test]
 fn a_restored_failure_has_no_alert_before_its_first_result() -> Result<()> {
-    let (cluster, receiver) = (Cluster::secure().start()?, Receiver::start()?);
+    let cluster = Cluster::secure().start()?;
     let (nas, printer) = (Receiver::start()?, Receiver::start()?);
     for (host, page) in [("nas", &nas), ("printer", &printer)] {
         page.set_down(true);
-        run(&cluster, &(register(host, page) + " -timeout=1m"))?;
+        cluster.manage(&(register(host, page) + " -timeout=1m"))?;
     }
-    run(&cluster, "snapshot save backup")?;
-    send_alerts(&cluster, &receiver, "2s")?;
+    cluster.manage("snapshot save backup")?;
+    cluster.enable_alerts("2s")?;
     for host in ["nas", "printer"] {
-        receives(&receiver, host, &["firing"])?;
-        run(&cluster, &format!("services deregister -id={host}"))?;
-        receives(&receiver, host, &["firing", "resolved"])?;
+        cluster.receiver.wait_for_alerts(host, &["firing"])?;
+        cluster.manage(&format!("services deregister -id={host}"))?;
+        cluster.receiver.wait_for_alerts(host, &["firing", "resolved"])?;
     }
-    let address = nas.url("").replace("http://", "");
-    drop(nas);
-    let silent = wait::until("the port", SETTLE_TIMEOUT, || Ok(TcpListener::bind(&address)?))?;
+    let silent = silence(nas)?;
 
-    run(&cluster, "snapshot restore backup")?;
-    receives(&receiver, "printer", &["firing", "resolved", "firing"])?;
-    receives(&receiver, "nas", &["firing", "resolved"])?;
+    cluster.manage("snapshot restore backup")?;
+    cluster.receiver.wait_for_alerts("printer", &["firing", "resolved", "firing"])?;
+    cluster.receiver.wait_for_alerts("nas", &["firing", "resolved"])?;
     drop(silent);
-    receives(&receiver, "nas", &["firing", "resolved", "firing"])?;
-    let messages = receiver.messages();
+    cluster.receiver.wait_for_alerts("nas", &["firing", "resolved", "firing"])?;
+    let messages = cluster.receiver.messages();
     let start = |host: &str| {
         let mut alerts = messages.iter().flat_map(|message| list(&message["alerts"]));
         alerts.rfind(|alert| alert["node"] == host).unwrap()["since"].as_str().unwrap()
@@ -215,38 +197,32 @@ fn a_restored_failure_has_no_alert_before_its_first_result() -> Result<()> {
 
 #[test]
 fn an_outage_is_that_of_the_host_and_its_removal_ends_the_alert() -> Result<()> {
-    let (cluster, page, receiver) = (Cluster::secure().start()?, Receiver::start()?, Receiver::start()?);
-    send_alerts(&cluster, &receiver, "1s")?;
-    run(&cluster, &register("nas", &page))?;
+    let (cluster, page) = (Cluster::secure().alerts("1s").start()?, Receiver::start()?);
+    cluster.manage(&register("nas", &page))?;
     let index = || cluster.get("/v1/health/checks/nas").map(|checks| checks[0]["ModifyIndex"].clone());
     let registered = index()?;
     wait::until("some runs", SETTLE_TIMEOUT, || wait::check(page.requests().len() > 3, String::new))?;
     assert_eq!(index()?, registered);
 
     page.set_down(true);
-    receives(&receiver, "nas", &["firing"])?;
+    cluster.receiver.wait_for_alerts("nas", &["firing"])?;
     assert_eq!(cluster.get("/v1/internal/ui/list/nodes?status=critical")?["Matched"], 1);
-    run(&cluster, "services deregister -id=nas")?;
-    receives(&receiver, "nas", &["firing", "resolved"])?;
-    has(&run(&cluster, "status")?, "No check fails");
-    Ok(())
+    cluster.manage("services deregister -id=nas")?;
+    cluster.receiver.wait_for_alerts("nas", &["firing", "resolved"])?;
+    has(&cluster.manage("status")?, "No check fails")
 }
 
 #[test]
 fn an_agent_with_its_name_does_not_end_the_watch() -> Result<()> {
-    let (network, page) = (Network::free()?, Receiver::start()?);
-    let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({}))?;
-    server.ready()?;
+    let (cluster, page) = (Cluster::plain().start()?, Receiver::start()?);
     let nas = json!({"Name": "nas", "Address": "127.0.0.1", "Check": {"HTTP": page.url("/"), "Interval": "1s"}});
-    server.http.put("/v1/agent/service/register?checked-by=servers", &nas.to_string())?;
-    let client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({"node_name": "nas"}))?;
-    wait::until("the conflict", SETTLE_TIMEOUT, || {
-        let status = server.cli().run("status")?;
-        wait::check(status.contains("name of a watched host") && client.log().contains("reserved"), || status)
-    })?;
+    cluster.server().http.put("/v1/agent/service/register?checked-by=servers", &nas.to_string())?;
+    let client = cluster.start_agent(Program::Lictor, Role::Client(1), &json!({"node_name": "nas"}))?;
+    client.wait_for_log("reserved")?;
+    cluster.cli().wait_for("status", &["name of a watched host"])?;
     page.set_down(true);
-    wait::until("the outage", SETTLE_TIMEOUT, || server.shows_check("nas", CHECK, "critical"))?;
+    cluster.node("nas").wait_for_check(CHECK, "critical")?;
 
-    server.http.put("/v1/agent/service/deregister/nas", "")?;
-    wait::until("the agent's node", SETTLE_TIMEOUT, || server.shows_check("nas", "serfHealth", "passing"))
+    cluster.server().http.put("/v1/agent/service/deregister/nas", "")?;
+    cluster.node("nas").wait_for_check("serfHealth", "passing")
 }
