@@ -11,7 +11,7 @@ use super::{
     Events, cluster,
     connection::{Connection, Reply},
     request::{Ask, Request},
-    world::{self, World, as_root},
+    world::{self, World},
 };
 use crate::{
     Result,
@@ -185,18 +185,18 @@ impl Run {
 
     /// Something else happens before the next piece is sent, so that the agent usually reads the last one on its own.
     fn meanwhile(&mut self) -> Result<()> {
-        let server = &self.agents[0].http;
+        let server = &self.agents[0];
         match self.rng.below(8) {
             0 | 1 if self.changes => {
                 let mut world = self.worlds[self.worlds.len() - 1].1.clone();
                 let change = world.draw_change(&mut self.rng, self.next);
                 self.next += 1;
                 self.events.note(format!("{change:?}"));
-                world.apply(server, &change)?;
+                world.apply(&server.api(), &change)?;
                 self.worlds.push((Instant::now(), world));
                 self.summary.changes += 1;
             }
-            2.. => drop(server.get("/v1/status/leader")?),
+            2.. => drop(server.http.get("/v1/status/leader")?),
             // The next piece follows at once.
             _ => {}
         }
@@ -250,20 +250,20 @@ impl Run {
     /// Checks that all acknowledged writes were carried out, and nothing else. Removes them if there are many, because
     /// clients read them again and again.
     fn audit(&mut self) -> Result<()> {
-        let http = &self.agents[0].http;
-        let names = http.ask(&as_root("/v1/kv/new/?keys"))?;
+        let http = self.agents[0].api();
+        let names = http.ask("/v1/kv/new/?keys")?;
         let found: Vec<String> = serde_json::from_str(&names.body).unwrap_or_default();
         let wanted: Vec<&String> = self.own.iter().filter(|(_, exists)| **exists).map(|(key, _)| key).collect();
         wait::check(found.iter().eq(wanted.iter().copied()), || format!("there are {found:?} instead of {wanted:?}"))?;
         let mut sessions = BTreeMap::new();
-        for session in list(&http.get(&as_root("/v1/session/list"))?) {
+        for session in list(&http.get("/v1/session/list")?) {
             *sessions.entry(text(session, "Name").to_owned()).or_default() += 1;
         }
         wait::check(sessions == self.sessions, || format!("there are {sessions:?} instead of {:?}", self.sessions))?;
         if self.own.len() + self.sessions.len() > MOST_WRITTEN {
-            http.delete(&as_root("/v1/kv/new/?recurse"))?;
-            for session in list(&http.get(&as_root("/v1/session/list"))?) {
-                http.put(&as_root(&format!("/v1/session/destroy/{}", text(session, "ID"))), "")?;
+            http.delete("/v1/kv/new/?recurse")?;
+            for session in list(&http.get("/v1/session/list")?) {
+                http.put(&format!("/v1/session/destroy/{}", text(session, "ID")), "")?;
             }
             self.own.clear();
             self.sessions.clear();

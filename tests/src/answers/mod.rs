@@ -22,11 +22,9 @@ use std::collections::VecDeque;
 
 use serde_json::json;
 
-use self::world::ROOT;
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
-    ports::Network,
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT},
     subject::Program,
     wait,
 };
@@ -36,25 +34,11 @@ const SHOWN: usize = 60;
 
 /// A server and a client whose ACLs deny everything by default.
 fn cluster(kind: Program) -> Result<[Agent; 2]> {
-    let network = Network::free()?;
-    let settings = json!({
-        // With `debug`, agents log each request, and do not answer from memory what they would answer so otherwise.
-        "log_level": "info",
-        "acl": { "enabled": true, "default_policy": "deny", "tokens": { "master": ROOT, "agent": ROOT } },
-    });
-    let mut agents = [
-        Agent::start(network, 1, kind, Role::Server(1), &settings)?,
-        Agent::start(network, 2, kind, Role::Client(1), &settings)?,
-    ];
-    agents.iter_mut().try_for_each(Agent::ready)?;
-    let client = &agents[1];
-    wait::until("the client", SETTLE_TIMEOUT, || {
-        client.http.get(&world::as_root("/v1/kv/?keys")).or_else(|error| {
-            // There are no keys yet.
-            if error.to_string().contains("404") { Ok(json!([])) } else { Err(error) }
-        })
-    })?;
-    Ok(agents)
+    // With `debug`, agents log each request, and do not answer from memory what they would answer so otherwise.
+    let settings = json!({"log_level": "info"});
+    let mut cluster = Cluster::plain().program(kind).acls().clients(1).settings(settings).start()?;
+    wait::until("the client", SETTLE_TIMEOUT, || cluster.clients[0].api().get("/v1/catalog/nodes"))?;
+    Ok([cluster.servers.remove(0), cluster.clients.remove(0)])
 }
 
 /// The last events of a run, which a failure shows.

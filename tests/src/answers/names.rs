@@ -11,13 +11,12 @@ use serde_json::json;
 
 use super::{
     Events, cluster,
-    world::{self, Who, World, any_group, any_service, as_root, group, port, secret},
+    world::{self, Who, World, any_group, any_service, group, port, secret},
 };
 use crate::{
     Result,
     cluster::Agent,
     dns::{Answer, Record, RecordType, parse, question, repeated_question},
-    http::Client,
     sim::model::seed_bytes,
     subject::Program,
     wait,
@@ -96,17 +95,13 @@ fn change(now: &mut Now, agents: &[Agent; 2], rng: &mut Rng, round: u32, events:
     if rng.below(3) == 0 {
         let (agent, who) = (rng.below(2), rng.below(world::COUNT));
         events.note(format!("{} gets token {who}", agents[agent].name));
-        set_default(&agents[agent].http, who)?;
+        agents[agent].api().put("/v1/agent/token/default", &json!({ "Token": secret(who) }).to_string())?;
         owners[agent] = who;
         return Ok(());
     }
     let change = world.draw_change(rng, 1000 + round);
     events.note(format!("{change:?}"));
-    world.apply(&agents[0].http, &change)
-}
-
-fn set_default(http: &Client, who: Who) -> Result<()> {
-    http.put(&as_root("/v1/agent/token/default"), &json!({ "Token": secret(who) }).to_string()).map(drop)
+    world.apply(&agents[0].api(), &change)
 }
 
 /// A service and the type of the records.

@@ -10,13 +10,10 @@ use serde_json::json;
 
 use crate::{
     Result,
-    cluster::{Agent, SETTLE_TIMEOUT},
+    cluster::Agent,
     http::{Client, text},
-    wait,
 };
 
-/// The secret of the token with all rights. Any UUID is valid.
-pub const ROOT: &str = "5f1d7b0e-8c3a-4a7e-9d52-1c6f0a9b3e11";
 /// The node that has all services. It is no member, so nothing but the test changes it.
 pub const NODE: &str = "far";
 /// The groups of keys and services.
@@ -133,21 +130,15 @@ pub fn services() -> impl Iterator<Item = String> {
 
 impl World {
     /// Creates everything, and returns it.
-    ///
-    /// # Errors
-    ///
-    /// When the server refuses something.
     pub fn create(server: &Agent) -> Result<World> {
-        let http = &server.http;
+        let http = &server.api();
         for group in GROUPS {
-            let policy = json!({ "Name": group, "Rules": rules(&[group]) }).to_string();
-            wait::until("the first policy", SETTLE_TIMEOUT, || http.put(&as_root("/v1/acl/policy"), &policy))?;
+            http.put("/v1/acl/policy", &json!({ "Name": group, "Rules": rules(&[group]) }).to_string())?;
         }
         let mut world = World { items: BTreeMap::new(), rights: std::array::from_fn(|_| None) };
         for (who, (fate, groups)) in TOKENS.iter().enumerate() {
             if *fate == Fate::Rewritten {
-                let policy = json!({ "Name": own_policy(who), "Rules": "" }).to_string();
-                http.put(&as_root("/v1/acl/policy"), &policy)?;
+                http.put("/v1/acl/policy", &json!({ "Name": own_policy(who), "Rules": "" }).to_string())?;
             }
             world.apply(http, &Change::Token(who, Some(groups.to_vec())))?;
         }
@@ -176,11 +167,7 @@ impl World {
         }
     }
 
-    /// Carries out a change, and waits for the answer.
-    ///
-    /// # Errors
-    ///
-    /// When the server refuses it.
+    /// Carries out a change, and waits for the answer. `http` has the management token.
     pub fn apply(&mut self, http: &Client, change: &Change) -> Result<()> {
         match change {
             Change::Item(item, version) => {
@@ -201,30 +188,28 @@ impl World {
     fn write(&self, http: &Client, item: &str, version: Option<u32>) -> Result<()> {
         let is_key = item.contains('/');
         match version {
-            Some(version) if is_key => http.put(&as_root(&format!("/v1/kv/{item}")), &mark(item, version)),
-            None if is_key => http.delete(&as_root(&format!("/v1/kv/{item}"))),
+            Some(version) if is_key => http.put(&format!("/v1/kv/{item}"), &mark(item, version)),
+            None if is_key => http.delete(&format!("/v1/kv/{item}")),
             Some(version) => {
                 let service = json!({ "Service": item, "Port": port(version), "Tags": [mark(item, version)] });
                 let node = json!({ "Node": NODE, "Address": "127.0.0.1", "Service": service });
-                http.put(&as_root("/v1/catalog/register"), &node.to_string())
+                http.put("/v1/catalog/register", &node.to_string())
             }
-            None => {
-                http.put(&as_root("/v1/catalog/deregister"), &json!({ "Node": NODE, "ServiceID": item }).to_string())
-            }
+            None => http.put("/v1/catalog/deregister", &json!({ "Node": NODE, "ServiceID": item }).to_string()),
         }
         .map(drop)
     }
 
     fn give(&self, http: &Client, who: Who, groups: Option<&[&str]>) -> Result<()> {
-        let own = as_root(&format!("/v1/acl/token/{}", accessor(who)));
+        let own = format!("/v1/acl/token/{}", accessor(who));
         let Some(groups) = groups else { return http.delete(&own).map(drop) };
         let exists = who == 0 || self.rights[who].is_some();
         let mut policies: Vec<_> = groups.iter().map(|group| json!({ "Name": group })).collect();
         if TOKENS[who].0 == Fate::Rewritten {
             let name = own_policy(who);
-            let id = http.get(&as_root(&format!("/v1/acl/policy/name/{name}")))?;
+            let id = http.get(&format!("/v1/acl/policy/name/{name}"))?;
             let policy = json!({ "Name": name, "Rules": rules(groups) });
-            http.put(&as_root(&format!("/v1/acl/policy/{}", text(&id, "ID"))), &policy.to_string())?;
+            http.put(&format!("/v1/acl/policy/{}", text(&id, "ID")), &policy.to_string())?;
             if exists {
                 return Ok(());
             }
@@ -234,14 +219,8 @@ impl World {
         if who > 0 {
             token["SecretID"] = secret(who).into();
         }
-        let path = if exists { own } else { as_root("/v1/acl/token") };
-        http.put(&path, &token.to_string()).map(drop)
+        http.put(if exists { &own } else { "/v1/acl/token" }, &token.to_string()).map(drop)
     }
-}
-
-/// The path of a request that may do everything.
-pub fn as_root(path: &str) -> String {
-    format!("{path}{}token={ROOT}", if path.contains('?') { '&' } else { '?' })
 }
 
 fn own_policy(who: Who) -> String {

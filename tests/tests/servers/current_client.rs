@@ -1,6 +1,12 @@
 //! All fields and parameters of Consul's Go client (`api` 1.33), and what becomes of each. None is dropped in silence.
 
-use agent_tests::{cluster::Cluster, cluster::SETTLE_TIMEOUT, http::text, wait};
+use agent_tests::{
+    Result,
+    cli::is_refused,
+    cluster::{Cluster, SETTLE_TIMEOUT},
+    http::text,
+    wait,
+};
 use serde_json::{Value, json};
 
 /// A type of the client.
@@ -434,20 +440,19 @@ fn zero(value: &Value) -> Value {
     }
 }
 
-fn start() -> Cluster {
-    let mut cluster = Cluster::secure().settings(json!({"connect": {"enabled": true}})).start().unwrap();
-    cluster
+fn start() -> Result<Cluster> {
+    Cluster::secure().settings(json!({"connect": {"enabled": true}})).start()
 }
 
 #[test]
-fn each_field_is_stored_used_or_refused() {
-    let cluster = start();
+fn each_field_is_stored_used_or_refused() -> Result<()> {
+    let cluster = start()?;
     let check = json!({"Node": "n", "Address": "10.0.0.3", "Service": {"Service": "web"},
                        "Check": {"Name": "passing", "Status": "passing", "ServiceID": "web"}});
-    cluster.request("PUT", "/v1/catalog/register", &check.to_string()).unwrap();
+    cluster.put("/v1/catalog/register", &check)?;
     let mut requests = 0;
     let mut problems = Vec::new();
-    for row in types(&rcgen::KeyPair::generate().unwrap().public_key_pem()) {
+    for row in types(&rcgen::KeyPair::generate()?.public_key_pem()) {
         let Type { name, request, body: (body, at), read: (path, found_at), .. } = &row;
         let (method, target) = request.split_once(' ').unwrap();
         let mut send = |fields: Value| {
@@ -477,13 +482,13 @@ fn each_field_is_stored_used_or_refused() {
             problems.extend(send(json!({ &field: value })).err().map(|why| format!("{name}.{field}: {why}")));
         }
     }
-    assert!(problems.is_empty(), "{problems:#?}");
+    wait::check(problems.is_empty(), || problems.join("\n"))
 }
 
 /// The client's `QueryOptions`, `MembersOpts` and `ACLTokenFilterOptions`. The options of Consul 1.8.7 have other tests.
 #[test]
-fn each_parameter_is_used_or_refused() {
-    let cluster = start();
+fn each_parameter_is_used_or_refused() -> Result<()> {
+    let cluster = start()?;
     for (path, parameter) in [
         ("/v1/catalog/services", "ns=a"),
         ("/v1/catalog/services", "partition=a"),
@@ -499,34 +504,32 @@ fn each_parameter_is_used_or_refused() {
         let name = parameter.split('=').next().unwrap();
         assert!(why.contains("status 400") && why.contains(&format!("{name:?}")), "{why}");
     }
-    cluster.get("/v1/catalog/services?ns=default&partition=default&peer=&global=true").unwrap();
+    cluster.get("/v1/catalog/services?ns=default&partition=default&peer=&global=true")?;
     let members =
         |filter: &str| cluster.get(&format!("/v1/agent/members?filter={filter}")).unwrap().as_array().unwrap().len();
     assert_eq!([members("Tags.role==consul"), members("Status==4")], [1, 0]);
-    let why = cluster.request("PUT", "/v1/agent/force-leave/nobody.dc2?wan=1", "").unwrap_err();
-    assert!(why.to_string().contains("in the wan pool"), "{why}");
+    is_refused(cluster.request("PUT", "/v1/agent/force-leave/nobody.dc2?wan=1", ""), "in the wan pool")?;
     for token in [
         json!({"ServiceIdentities": [{"ServiceName": "web"}]}),
         json!({"TemplatedPolicies": [{"TemplateName": "builtin/service", "TemplateVariables": {"Name": "web"}}]}),
         json!({"TemplatedPolicies": [{"TemplateName": "builtin/node", "TemplateVariables": {"Name": "web"}}]}),
     ] {
-        cluster.request("PUT", "/v1/acl/token", &token.to_string()).unwrap();
+        cluster.put("/v1/acl/token", &token)?;
     }
-    assert_eq!(cluster.get("/v1/acl/tokens?servicename=web").unwrap().as_array().unwrap().len(), 2);
+    assert_eq!(cluster.get("/v1/acl/tokens?servicename=web")?.as_array().unwrap().len(), 2);
+    Ok(())
 }
 
 #[test]
-fn the_newer_fields_of_a_service_reach_the_catalog_and_survive_a_restart() {
-    let mut cluster = start();
+fn the_newer_fields_of_a_service_reach_the_catalog_and_survive_a_restart() -> Result<()> {
+    let mut cluster = start()?;
     let fields = json!({"SocketPath": "/run/web", "Locality": {"Region": "eu", "Zone": "a"},
                         "Ports": [{"Name": "http", "Port": 80, "Default": true}]});
-    cluster
-        .request("PUT", "/v1/agent/service/register", &joined(&fields, &json!({"Name": "web"})).to_string())
-        .unwrap();
+    cluster.put("/v1/agent/service/register", &joined(&fields, &json!({"Name": "web"})))?;
     let check = json!({"Name": "c", "Definition": {"UDP": "a:1", "TLSServerName": "a"}});
     let node = json!({"Node": "n", "Address": "10.0.0.3", "Check": check});
-    cluster.request("PUT", "/v1/catalog/register", &node.to_string()).unwrap();
-    cluster.restart().unwrap();
+    cluster.put("/v1/catalog/register", &node)?;
+    cluster.restart()?;
     for (path, at, wanted) in [
         ("/v1/agent/service/web", "", &fields),
         ("/v1/health/service/web", "/0/Service", &fields),
@@ -535,7 +538,7 @@ fn the_newer_fields_of_a_service_reach_the_catalog_and_survive_a_restart() {
         wait::until(path, SETTLE_TIMEOUT, || {
             let found = cluster.get(path)?;
             wait::check(found.pointer(at).is_some_and(|found| has(found, wanted)), || found.to_string())
-        })
-        .unwrap();
+        })?;
     }
+    Ok(())
 }

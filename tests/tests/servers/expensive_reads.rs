@@ -10,11 +10,10 @@ use agent_core::rand::Rng;
 use agent_tests::{
     Result,
     bench::proc::Usage,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cli::has,
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT},
     dns::{self, RecordType},
     http::list,
-    ports::Network,
-    subject::Program,
     wait,
 };
 use serde_json::json;
@@ -48,30 +47,27 @@ fn until_cpu(what: &str, agents: &[&Agent], is_wanted: fn(f64) -> bool) -> Resul
 
 #[test]
 fn an_endless_filter_delays_nobody_else_and_ends_with_its_caller() -> Result<()> {
-    let network = Network::free()?;
     let mut rng = Rng::from_seed(&[1; 32]);
     let text: String = (0..200_000).map(|_| ['a', 'b'][rng.below(2)]).collect();
-    let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({}))?;
-    let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({}))?;
-    server.ready()?;
-    client.ready()?;
+    let cluster = Cluster::plain().clients(1).start()?;
+    let (server, client) = (&cluster.servers[0], &cluster.clients[0]);
     let check = json!({"Name": "long", "TTL": "1h", "Notes": &text[..60_000]});
     client.http.put("/v1/agent/check/register", &check.to_string())?;
     let service = json!({"Service": "web", "Address": &text[..1000]});
     let node = json!({"Node": "n", "Address": "10.0.0.1", "Service": service, "Check": {"Name": "c", "Notes": text}});
-    server.http.put("/v1/catalog/register", &node.to_string())?;
+    cluster.put("/v1/catalog/register", &node)?;
     let regexp = "(?:[ab]{1,100}a){60}[cd]";
     let template = json!({"Template": {"Type": "name_prefix_match", "Regexp": regexp}, "Service": {"Service": "web"}});
     server.http.post("/v1/query", &template.to_string())?;
 
     let mut callers = Vec::new();
     for (agent, path) in [
-        (&server, format!("/v1/health/node/n?filter=Notes+matches+{PATTERN}")),
-        (&server, format!("/v1/query/{}/execute", &text[..60_000])),
-        (&client, format!("/v1/health/state/any?filter=Notes+matches+{PATTERN}")),
-        (&client, format!("/v1/agent/checks?filter=Notes+matches+{PATTERN}")),
+        (server, format!("/v1/health/node/n?filter=Notes+matches+{PATTERN}")),
+        (server, format!("/v1/query/{}/execute", &text[..60_000])),
+        (client, format!("/v1/health/state/any?filter=Notes+matches+{PATTERN}")),
+        (client, format!("/v1/agent/checks?filter=Notes+matches+{PATTERN}")),
         // This one is not endless, but it waits for the others.
-        (&server, format!("/v1/catalog/services?filter=ServiceAddress+matches+{PATTERN}")),
+        (server, format!("/v1/catalog/services?filter=ServiceAddress+matches+{PATTERN}")),
     ] {
         for _ in 0..CALLERS {
             callers.push(ask(agent, &path)?);
@@ -82,7 +78,7 @@ fn an_endless_filter_delays_nobody_else_and_ends_with_its_caller() -> Result<()>
             }
         }
     }
-    let agents = [&server, &client];
+    let agents = [server, client];
     until_cpu("the filters to run", &agents, |seconds| seconds > 0.05)?;
     for agent in agents {
         wait::until("answers to others", SETTLE_TIMEOUT / 2, || {
@@ -105,9 +101,8 @@ fn an_endless_filter_delays_nobody_else_and_ends_with_its_caller() -> Result<()>
     let finite = "/v1/health/node/n?filter=Notes+matches+%22(a%7Cb)%7B12%7Dc%7C%5Bab%5D%24%22";
     assert_eq!(list(&client.http.get(finite)?).len(), 1);
     // A client may close its sending side after its request.
-    let (mut caller, mut answer) = (ask(&client, "/v1/catalog/nodes?filter=Node%3D%3Dn")?, String::new());
+    let (mut caller, mut answer) = (ask(client, "/v1/catalog/nodes?filter=Node%3D%3Dn")?, String::new());
     caller.shutdown(Shutdown::Write)?;
     caller.read_to_string(&mut answer)?;
-    assert!(answer.contains("10.0.0.1"), "{answer}");
-    Ok(())
+    has(&answer, "10.0.0.1")
 }

@@ -4,12 +4,10 @@
 use std::{net::SocketAddr, process::Command, time::Duration};
 
 use agent_tests::{
-    clients,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    Result, clients,
+    cluster::{Cluster, SETTLE_TIMEOUT},
     peers::root,
-    ports::Network,
     process::Process,
-    subject::Program,
     wait,
 };
 use serde_json::json;
@@ -18,34 +16,27 @@ use serde_json::json;
 const LIMIT: Duration = Duration::from_secs(120);
 
 #[test]
-fn subscriptions_agree_with_reads() {
-    let library = clients::get("grpcio").unwrap();
+fn subscriptions_agree_with_reads() -> Result<()> {
+    let library = clients::get("grpcio")?;
     let settings = json!({ "acl": { "enabled": true, "default_policy": "allow" } });
-    let start = |settings| {
-        let mut agent = Agent::start(Network::free().unwrap(), 1, Program::Lictor, Role::Server(1), settings).unwrap();
-        agent.ready().unwrap();
-        agent
-    };
-    let agent = start(&settings);
-    let wan = SocketAddr::new(agent.network.address(1), agent.network.ports.serf_wan);
-    let _other = start(&json!({ "datacenter": "dc2", "retry_join_wan": [wan], "retry_interval_wan": "1s" }));
+    let agent = Cluster::plain().settings(settings).start_server()?;
+    let wan = SocketAddr::new(agent.address(), agent.network.ports.serf_wan);
+    let of_other = json!({ "datacenter": "dc2", "retry_join_wan": [wan], "retry_interval_wan": "1s" });
+    let _other = Cluster::plain().settings(of_other).start_server()?;
     wait::until("both datacenters", SETTLE_TIMEOUT, || {
         let datacenters = agent.http.get("/v1/catalog/datacenters")?;
         wait::check(datacenters == json!(["dc1", "dc2"]), || datacenters.to_string())
-    })
-    .unwrap();
-    let server = SocketAddr::new(agent.network.address(1), agent.network.ports.server);
+    })?;
     let mut python = Command::new("python3");
     // Its library searches for the messages in the script's folder.
     python
         .arg(root().join("tests/clients/subscribe.py"))
         .env("PYTHONPATH", library)
         .env("PYTHONDONTWRITEBYTECODE", "1");
-    python.env("CONSUL_HTTP_ADDR", agent.http.address().to_string()).env("SERVER", server.to_string());
+    python.env("CONSUL_HTTP_ADDR", agent.http.address().to_string()).env("SERVER", agent.rpc().to_string());
     // Requests to loopback addresses must not go to the user's proxy.
     python.env("no_proxy", "*");
-    let folder = tempfile::tempdir().unwrap();
-    let mut process = Process::start("the subscriber", python, &folder.path().join("log")).unwrap();
-    let status = process.wait(LIMIT).unwrap();
-    assert!(status.success(), "{status}:\n{}", process.log());
+    let mut process = Process::start("the subscriber", python, &agent.path("subscriber.log"))?;
+    let status = process.wait(LIMIT)?;
+    wait::check(status.success(), || format!("{status}:\n{}", process.log()))
 }
