@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeSet,
     path::{self, Path, PathBuf},
-    process::Command,
     sync::{Arc, Mutex, MutexGuard},
     thread,
     time::Duration,
@@ -11,8 +10,9 @@ use std::{
 
 use crate::{
     Result,
-    cluster::START_TIMEOUT,
-    cluster::{Agent, Cluster},
+    cli::Cli,
+    cluster::{Agent, Cluster, START_TIMEOUT},
+    faults::Load,
     http::{list, text},
     subject::Program,
     wait,
@@ -38,17 +38,15 @@ pub struct Upgrade {
 struct Writer {
     name: String,
     acknowledged: Arc<Mutex<Vec<String>>>,
+    _load: Load,
 }
 
 impl Upgrade {
     /// Saves a snapshot of a cluster that runs an old release, and starts the writes.
-    ///
-    /// # Errors
-    /// Today's program cannot be built, or the snapshot fails.
     pub fn begin(cluster: Cluster) -> Result<Self> {
         let new = path::absolute(Program::Lictor.program()?)?;
-        wait::until("a snapshot", START_TIMEOUT, || cluster.manage(&["snapshot", "save", "before-upgrade.snap"]))?;
-        let writers = cluster.servers.iter().map(|server| Writer::start(server, &cluster.token)).collect();
+        wait::until("a snapshot", START_TIMEOUT, || cluster.manage("snapshot save before-upgrade.snap"))?;
+        let writers = cluster.servers.iter().map(Writer::start).collect();
         Ok(Upgrade { old: cluster.program.clone(), new, cluster, writers })
     }
 
@@ -99,35 +97,24 @@ impl Upgrade {
     }
 
     /// Waits until `status -check` of `program` exits with `code` at every server, and `is_right` accepts its output.
-    ///
-    /// # Errors
-    /// That takes longer than [`START_TIMEOUT`] at one of them.
     pub fn status(&self, program: &Path, code: i32, is_right: impl Fn(&Agent, &str) -> bool) -> Result<()> {
         self.cluster.servers.iter().try_for_each(|server| {
+            let cli = Cli::new(program, &server.path("")).at(server.http.address()).with_token(&self.cluster.token);
             wait::until(&format!("the status at {}", server.name), START_TIMEOUT, || {
-                let mut command = Command::new(program);
-                command.env_clear().env("CONSUL_HTTP_TOKEN", &self.cluster.token);
-                let output =
-                    command.args(["status", "-check", &format!("-http-addr={}", server.http.address())]).output()?;
-                let shown = String::from_utf8_lossy(&output.stdout);
-                wait::check(output.status.code() == Some(code) && is_right(server, &shown), || format!("{output:?}"))
+                let outcome = cli.outcome("status -check")?;
+                wait::check(outcome.code == code && is_right(server, &outcome.out), || format!("{outcome:?}"))
             })
         })
     }
 
     /// Checks that each server has all writes that were acknowledged so far, and still refuses one without a token. Returns
     /// their number.
-    ///
-    /// # Errors
-    /// What a server lacks after [`START_TIMEOUT`].
     pub fn has_all_writes(&self) -> Result<usize> {
         self.take_writes()?;
         let written: Vec<String> = self.writers.iter().flat_map(|writer| writer.keys().clone()).collect();
         for server in &self.cluster.servers {
             wait::until(&format!("all acknowledged writes on {}", server.name), START_TIMEOUT, || {
-                let stored =
-                    server.http.with_token(&self.cluster.token).request("GET", "/v1/kv/upgrade/?keys&stale", "")?;
-                let stored: BTreeSet<String> = serde_json::from_value(stored)?;
+                let stored: BTreeSet<String> = serde_json::from_value(server.api().get("/v1/kv/upgrade/?keys&stale")?)?;
                 let lost: Vec<_> = written.iter().filter(|key| !stored.contains(*key)).collect();
                 wait::check(lost.is_empty(), || format!("missing: {lost:?}"))
             })?;
@@ -148,24 +135,21 @@ pub fn rest_of_line<'a>(shown: &'a str, prefix: &str) -> &'a str {
 }
 
 impl Writer {
-    fn start(server: &Agent, token: &str) -> Self {
+    fn start(server: &Agent) -> Self {
         let acknowledged: Arc<Mutex<Vec<String>>> = Arc::default();
-        let keys = Arc::downgrade(&acknowledged);
+        let keys = acknowledged.clone();
         let prefix = format!("upgrade/{}", server.name);
-        let http = server.http.clone();
-        let token = token.to_owned();
-        thread::spawn(move || {
-            for number in 0_u64.. {
-                let key = format!("{prefix}/{number}");
-                let answer = http.send("PUT", &format!("/v1/kv/{key}"), &token, "x");
-                let Some(keys) = keys.upgrade() else { return };
-                if answer.is_ok_and(|answer| answer.status() == 200) {
-                    keys.lock().expect("no holder panics").push(key);
-                }
-                thread::sleep(WRITE_INTERVAL);
+        let http = server.api();
+        // The pause is a part of the work, so that no burst of writes follows an election.
+        let load = Load::start("writes", Duration::ZERO, move |number| {
+            let key = format!("{prefix}/{number}");
+            if http.put(&format!("/v1/kv/{key}"), "x").is_ok() {
+                keys.lock().expect("no holder panics").push(key);
             }
+            thread::sleep(WRITE_INTERVAL);
+            Ok(())
         });
-        Writer { name: server.name.clone(), acknowledged }
+        Writer { name: server.name.clone(), acknowledged, _load: load }
     }
 
     fn keys(&self) -> MutexGuard<'_, Vec<String>> {

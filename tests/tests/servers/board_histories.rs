@@ -13,22 +13,16 @@ mod hardware;
 mod model;
 
 use agent_tests::{
+    Result,
+    faults::side_by_side,
     is_long,
     seeds::{self, Replay},
 };
 
 #[test]
-fn no_history_locks_a_board_out_revives_a_token_or_changes_what_was_not_named() {
+fn no_history_locks_a_board_out_revives_a_token_or_changes_what_was_not_named() -> Result<()> {
     let (seeds, steps) = if is_long() { (1..21, 120) } else { (1..2, 40) };
-    let seeds = seeds::or(seeds);
+    let run = |seed: &u64| model::run(*seed, steps).map_err(|error| format!("{}: {error}", Replay(*seed)).into());
     // A history mostly waits, so four run side by side.
-    std::thread::scope(|scope| {
-        for share in seeds.chunks(seeds.len().div_ceil(4)) {
-            scope.spawn(move || {
-                for seed in share {
-                    model::run(*seed, steps).unwrap_or_else(|error| panic!("{}: {error}", Replay(*seed)));
-                }
-            });
-        }
-    });
+    side_by_side(&seeds::or(seeds), 4, run).map(drop)
 }

@@ -2,36 +2,41 @@
 
 use std::fs;
 
-use agent_tests::{Result, cluster::Cluster, released::V0_3, subject::Program};
+use agent_tests::{
+    Result,
+    cli::{has, is_refused},
+    cluster::Cluster,
+    released::V0_3,
+    subject::Program,
+};
 
-use crate::board_restore::{Fleet, refuses, says};
+use crate::board_restore::{beat, device, policy, provision, roles, token_in};
 
 #[test]
 fn images_rotations_and_revocations_of_0_3_become_records() -> Result<()> {
     let old = V0_3.program()?;
-    let mut fleet = Fleet(Cluster::secure().release(&old).start()?);
-    fs::create_dir(fleet.0.path("boards"))?;
-    fs::create_dir_all(fleet.0.path("cluster/boards.d/oven"))?;
-    let key = format!("-update-key={}", fleet.0.run(&["keygen"])?.trim());
-    let oven =
-        format!("-remote {key} -site=acme -wifi=barn -service=heat -out=cluster/boards.d/oven/settings.img oven");
-    fleet.device("provision", &oven)?;
-    let stolen = fleet.provision("stolen", "")?;
-    let broken = fleet.provision("spare", "-site=acme")?;
-    let early = fleet.provision("early", &key)?;
-    fleet.snapshot("save")?;
-    let spare = fleet.provision("spare", "-replace")?;
-    let late = fleet.provision("late", &format!("{key} -site=acme"))?;
-    let new_early = fleet.provision("early", &format!("{key} -rotate"))?;
-    let new_late = fleet.provision("late", &format!("{key} -rotate"))?;
-    let gate = fleet.provision("gate", "")?;
-    fleet.device("provision", "-remote -out=boards/gate.img door")?;
-    fleet.device("remove", "stolen")?;
-    fleet.snapshot("restore")?;
+    let mut cluster = Cluster::secure().release(&old).start()?;
+    fs::create_dir(cluster.path("boards"))?;
+    fs::create_dir_all(cluster.path("cluster/boards.d/oven"))?;
+    let key = format!("-update-key={}", cluster.run("keygen")?.trim());
+    let flags = format!("-remote {key} -site=acme -wifi=barn -service=heat");
+    device(&cluster, &format!("provision {flags} -out=cluster/boards.d/oven/settings.img oven"))?;
+    let stolen = provision(&cluster, "stolen", "")?;
+    let broken = provision(&cluster, "spare", "-site=acme")?;
+    let early = provision(&cluster, "early", &key)?;
+    cluster.manage("snapshot save old.snap")?;
+    let spare = provision(&cluster, "spare", "-replace")?;
+    let late = provision(&cluster, "late", &format!("{key} -site=acme"))?;
+    let new_early = provision(&cluster, "early", &format!("{key} -rotate"))?;
+    let new_late = provision(&cluster, "late", &format!("{key} -rotate"))?;
+    let gate = provision(&cluster, "gate", "")?;
+    device(&cluster, "provision -remote -out=boards/gate.img door")?;
+    device(&cluster, "remove stolen")?;
+    cluster.manage("snapshot restore old.snap")?;
 
     // The server stays old, as during an upgrade.
-    fleet.0.program = std::path::absolute(Program::Lictor.program()?)?;
-    says(fleet.device("restore", "boards"), "restored: 5");
+    cluster.program = std::path::absolute(Program::Lictor.program()?)?;
+    has(&device(&cluster, "restore boards")?, "restored: 5")?;
     for (name, token) in [
         ("spare", &spare),
         ("early", &early),
@@ -40,27 +45,27 @@ fn images_rotations_and_revocations_of_0_3_become_records() -> Result<()> {
         ("late", &new_late),
         ("gate", &gate),
     ] {
-        fleet.beat(name, token)?;
+        beat(&cluster, name, token)?;
     }
-    assert!(fleet.roles(&stolen).is_err() && fleet.roles(&broken).is_err());
-    assert_eq!(fleet.roles(&late)?, ["lictor-board", "lictor-site-acme"]);
-    assert!(!fleet.0.path("cluster/revoked-boards").exists());
-    assert_eq!(fleet.provision("late", "-rotate")?, new_late);
+    assert!(roles(&cluster, &stolen).is_err() && roles(&cluster, &broken).is_err());
+    assert_eq!(roles(&cluster, &late)?, ["lictor-board", "lictor-site-acme"]);
+    assert!(!cluster.path("cluster/revoked-boards").exists());
+    assert_eq!(provision(&cluster, "late", "-rotate")?, new_late);
 
-    let before = fs::read(fleet.0.path("cluster/boards.d/oven/settings.img"))?;
-    fleet.device("set", "oven -out=oven.img")?;
-    assert_eq!(fs::read(fleet.0.path("oven.img"))?, before);
-    assert!(!fleet.policy("oven")?.contains("thermo"));
+    let before = fs::read(cluster.path("cluster/boards.d/oven/settings.img"))?;
+    device(&cluster, "set oven -out=oven.img")?;
+    assert_eq!(fs::read(cluster.path("oven.img"))?, before);
+    assert!(!policy(&cluster, "oven")?.contains("thermo"));
 
     // A colleague still has the old command.
-    let new = std::mem::replace(&mut fleet.0.program, old);
-    let third = fleet.provision("spare", "-replace -force -site=bolt")?;
-    fleet.0.program = new;
-    fleet.device("restore", "")?;
-    assert_eq!(fleet.roles(&third)?, ["lictor-board", "lictor-site-bolt"]);
-    assert!(fleet.roles(&spare).is_err());
-    refuses(fleet.device("set", "spare -out=spare.img"), "-settings=FILE");
-    fleet.device("set", "spare -settings=boards/spare.img -out=spare.img")?;
-    assert_eq!(fleet.token_in("spare.img")?, third);
+    let new = std::mem::replace(&mut cluster.program, old);
+    let third = provision(&cluster, "spare", "-replace -force -site=bolt")?;
+    cluster.program = new;
+    device(&cluster, "restore")?;
+    assert_eq!(roles(&cluster, &third)?, ["lictor-board", "lictor-site-bolt"]);
+    assert!(roles(&cluster, &spare).is_err());
+    is_refused(device(&cluster, "set spare -out=spare.img"), "-settings=FILE")?;
+    device(&cluster, "set spare -settings=boards/spare.img -out=spare.img")?;
+    assert_eq!(token_in(&cluster, "spare.img")?, third);
     Ok(())
 }

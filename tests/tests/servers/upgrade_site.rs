@@ -12,12 +12,10 @@ use std::{fs, path::Path, time::Duration};
 
 use agent_tests::{
     Result,
-    cluster::Cluster,
-    cluster::SETTLE_TIMEOUT,
-    ether::Switch,
-    gateway::Gateway,
-    http::{list, text},
-    qemu::{Board, LM3S6965EVB, Network},
+    cli::is_refused,
+    cluster::{Cluster, SETTLE_TIMEOUT},
+    http::list,
+    qemu::{Board, LM3S6965EVB},
     released::{Release, V0_2, V0_3},
     upgrade::{Upgrade, rest_of_line},
     wait,
@@ -63,34 +61,24 @@ struct Site {
     stage: u32,
     running: Vec<Board>,
     dead: Vec<Board>,
-    switch: Switch,
-    _gateway: Gateway,
 }
 
 impl Site {
     fn start(release: Release) -> Result<Self> {
         LM3S6965EVB.firmware();
-        let alerts = Alerts::start()?;
-        let mut cluster = Cluster::secure().release(&release.program()?).servers(3).start()?;
-        for server in &cluster.servers {
-            fs::write(server.path("notify.json"), alerts.settings().to_string())?;
-            server.set(&json!({"raft_snapshot_threshold": SNAPSHOT_ENTRIES, "raft_trailing_logs": 10}))?;
-        }
-        cluster.restart()?;
-        let switch = Switch::new(3);
-        let gateway = Gateway::new(&switch, &cluster.network)?;
+        let raft = json!({"raft_snapshot_threshold": SNAPSHOT_ENTRIES, "raft_trailing_logs": 10});
+        let servers = Cluster::secure().release(&release.program()?).servers(3).server_settings(raft);
+        let cluster = servers.router().timeout(TIMEOUT).start()?;
         Ok(Site {
             release,
+            alerts: Alerts::enable(&cluster)?,
             upgrade: Upgrade::begin(cluster)?,
-            alerts,
             history: History::default(),
             silences: Value::Null,
             watched: None,
             stage: 0,
             running: Vec::new(),
             dead: Vec::new(),
-            switch,
-            _gateway: gateway,
         })
     }
 
@@ -115,8 +103,7 @@ impl Site {
             self.dead.push(board);
         }
         for name in ["oven", "pump"] {
-            let board = self.start_board(name)?;
-            self.running.push(board);
+            self.running.push(self.start_board(name)?);
         }
 
         for (node, selection) in [("fan", "fan"), ("vent", "-service=vent"), ("nas", "-problem=disk")] {
@@ -126,7 +113,7 @@ impl Site {
         for node in ["fan", "vent", "nas", "lamp", "heater", "mill"] {
             self.set(node, "critical")?;
         }
-        self.cluster().manage(&["device", "restart", "oven"])?;
+        self.cluster().manage("device restart oven")?;
         self.alerts.expect(&["fridge", "gate", "lamp", "heater", "mill"], "firing")?;
         self.silence("heater")?;
         self.write("/v1/catalog/deregister", &json!({"Node": "mill", "ServiceID": "mill"}))?;
@@ -141,8 +128,7 @@ impl Site {
     /// Starts a board with the image that it was provisioned with, and waits until its service is healthy.
     fn start_board(&self, name: &str) -> Result<Board> {
         let image = fs::read(self.cluster().path(&format!("{name}.img")))?;
-        let number = u8::try_from(self.running.len() + self.dead.len() + 1)?;
-        let board = Board::start_with_page(&LM3S6965EVB, number, Network::Cable(self.switch.plug()?.1), &image);
+        let board = self.cluster().router().start_board(&LM3S6965EVB, self.cluster().next_host(), &image)?;
         self.finds(name)?;
         Ok(board)
     }
@@ -164,7 +150,7 @@ impl Site {
     }
 
     fn write(&self, path: &str, body: &Value) -> Result<()> {
-        wait::until(path, SETTLE_TIMEOUT, || self.cluster().request("PUT", path, &body.to_string())).map(drop)
+        wait::until(path, SETTLE_TIMEOUT, || self.cluster().put(path, body)).map(drop)
     }
 
     fn silence(&self, selection: &str) -> Result<()> {
@@ -177,7 +163,7 @@ impl Site {
         wait::until(&format!("a leader among {candidates:?}"), TIMEOUT, || {
             let leader = self.upgrade.healthy_leader()?;
             if !candidates.contains(&leader) {
-                self.cluster().manage(&["operator", "raft", "transfer-leader", &format!("-id={}", candidates[0])])?;
+                self.cluster().manage(&format!("operator raft transfer-leader -id={}", candidates[0]))?;
             }
             wait::check(candidates.contains(&leader), || leader.clone())
         })?;
@@ -198,8 +184,7 @@ impl Site {
             watched.are_kept(self.cluster())?;
         }
         for server in &self.cluster().servers {
-            let silences =
-                server.http.with_token(&self.cluster().token).request("GET", "/v1/operator/silences?stale", "")?;
+            let silences = server.api().get("/v1/operator/silences?stale")?;
             wait::check(silences == self.silences, || format!("{} has the silences {silences}", server.name))?;
         }
         self.shows_the_status()?;
@@ -221,7 +206,7 @@ impl Site {
 
     fn has_boards(&self) -> Result<()> {
         for (name, status) in BOARDS {
-            wait::until(name, TIMEOUT, || self.cluster().shows_check(name, "serfHealth", status))?;
+            self.cluster().node(name).wait_for_check("serfHealth", status)?;
         }
         for name in ["oven", "pump"] {
             self.finds(name)?;
@@ -233,8 +218,7 @@ impl Site {
             _ => &[("oven", "bolt"), ("pump", "acme"), ("gate", "acme")],
         };
         for (name, site) in sites {
-            let node = self.cluster().get(&format!("/v1/catalog/node/{name}"))?;
-            wait::check(text(&node["Node"]["Meta"], "site") == *site, || node.to_string())?;
+            assert_eq!(self.cluster().node(name).meta("site")?, *site, "{name}");
         }
         Ok(())
     }
@@ -259,24 +243,14 @@ impl Site {
 
     /// Runs the commands that need 0.3 on all servers.
     fn use_new_features(&self) -> [Result<String>; 2] {
-        let bind = [
-            "device",
-            "provision",
-            "-cluster=cluster",
-            "-out=pump.img",
-            "-remote",
-            "-keep-token",
-            "-site=acme",
-            "pump",
-        ];
-        [self.cluster().manage(&["acl", "on-call", "alice"]), self.cluster().run(&bind)]
+        let bind = "device provision -cluster=cluster -out=pump.img -remote -keep-token -site=acme pump";
+        [self.cluster().manage("acl on-call alice"), self.cluster().run(bind)]
     }
 
     /// What the old release has begun ends under the new servers.
     fn repair(&mut self) -> Result<()> {
         self.dead.iter_mut().for_each(Board::power_on);
-        let drawer = self.start_board("drawer")?;
-        self.running.push(drawer);
+        self.running.push(self.start_board("drawer")?);
         for node in ["lamp", "heater", "mill"] {
             self.set(node, "passing")?;
         }
@@ -317,8 +291,7 @@ fn upgrade_from(release: Release) -> Result<()> {
         }
         if release == V0_2 {
             for result in site.use_new_features() {
-                let refusal = result.unwrap_err().to_string();
-                assert!(refusal.contains("upgrade all servers first"), "{refusal}");
+                is_refused(result, "upgrade all servers first")?;
             }
         }
     }

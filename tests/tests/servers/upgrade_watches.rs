@@ -5,8 +5,8 @@ use std::path::Path;
 
 use agent_tests::{
     Result,
-    cluster::Cluster,
-    cluster::SETTLE_TIMEOUT,
+    cli::{has, is_refused},
+    cluster::{Cluster, SETTLE_TIMEOUT},
     http::{list, text},
     receiver::Receiver,
     released::V0_3,
@@ -23,48 +23,43 @@ fn the_addresses_of_0_3_move_to_the_servers() -> Result<()> {
     let mut cluster = Cluster::secure().release(&old).servers(3).start()?;
     let url = page.url("/?apikey=s3cret");
     let register = |cluster: &Cluster, name: &str| {
-        let flags = [&format!("-name={name}"), &format!("-http={url}"), "-address=127.0.0.1", "-interval=1s"];
-        cluster.manage(&[&["services", "register"], &flags[..]].concat())
+        cluster.manage(&format!("services register -name={name} -http={url} -address=127.0.0.1 -interval=1s"))
     };
     register(&cluster, "nas")?;
     let of_form = json!({
         "Name": "camera", "Address": "127.0.0.1", "Meta": {"lictor-watch": url, "lictor-watch-interval": "10s"},
         "Check": {"CheckID": "watch:camera:1", "Name": "HTTP", "HTTP": url, "Interval": "1s", "Timeout": "5s"},
     });
-    cluster.request("PUT", "/v1/agent/service/register", &of_form.to_string())?;
+    cluster.put("/v1/agent/service/register", &of_form)?;
 
     cluster.program.clone_from(&new);
     restart(&mut cluster, 0, &new)?;
-    assert!(register(&cluster, "printer")?.contains("This agent checks"));
-    let refusal = cluster.manage(&["services", "move"]).unwrap_err().to_string();
-    assert!(refusal.contains("upgrade all servers first"), "{refusal}");
+    has(&register(&cluster, "printer")?, "This agent checks")?;
+    is_refused(cluster.manage("services move"), "upgrade all servers first")?;
     restart(&mut cluster, 1, &new)?;
     restart(&mut cluster, 2, &new)?;
     follow(&cluster, &page, |_| "server-1")?;
 
-    wait::until("the move", SETTLE_TIMEOUT, || cluster.manage(&["services", "move"]))?;
+    wait::until("the move", SETTLE_TIMEOUT, || cluster.manage("services move"))?;
     follow(&cluster, &page, |host| host)?;
     assert!(!cluster.get("/v1/internal/ui/nodes")?.to_string().contains("s3cret"));
 
     restart(&mut cluster, 2, &old)?;
     wait::until("unknown hosts under the old leader", SETTLE_TIMEOUT, || {
-        let _ = cluster.manage(&["operator", "raft", "transfer-leader", "-id=server-3"]);
-        let listed = cluster.manage(&["services", "list"])?;
-        let leader = cluster.get("/v1/status/leader")?;
-        let leads = leader.to_string().contains(&format!("{}:", cluster.network.address(3)));
-        wait::check(leads && listed.matches("1 unknown").count() == HOSTS.len(), || listed)
+        let _ = cluster.manage("operator raft transfer-leader -id=server-3");
+        let listed = cluster.manage("services list")?;
+        wait::check(cluster.leader()? == 2 && listed.matches("1 unknown").count() == HOSTS.len(), || listed)
     })?;
-    assert!(cluster.manage(&["status"])?.contains("not checked"));
-    cluster.manage(&["snapshot", "save", "backup"])?;
+    has(&cluster.manage("status")?, "not checked")?;
+    cluster.manage("snapshot save backup")?;
     wait::until("an upgraded leader", SETTLE_TIMEOUT, || {
-        let _ = cluster.manage(&["operator", "raft", "transfer-leader", "-id=server-1"]);
-        let leader = cluster.get("/v1/status/leader")?.to_string();
-        wait::check(leader.contains(&format!("{}:", cluster.network.address(1))), || leader)
+        let _ = cluster.manage("operator raft transfer-leader -id=server-1");
+        wait::check(cluster.leader()? == 0, || "another server leads".into())
     })?;
-    let refusal = cluster.manage(&["snapshot", "restore", "backup"]).unwrap_err().to_string();
+    let refusal = cluster.manage("snapshot restore backup").unwrap_err().to_string();
     assert!(refusal.contains("server-3") && refusal.contains("does not support watched hosts"), "{refusal}");
     restart(&mut cluster, 2, &new)?;
-    wait::until("the restore", SETTLE_TIMEOUT, || cluster.manage(&["snapshot", "restore", "backup"]))?;
+    wait::until("the restore", SETTLE_TIMEOUT, || cluster.manage("snapshot restore backup"))?;
     follow(&cluster, &page, |host| host)?;
     assert!(page.requests().iter().all(|request| request.head.contains("apikey=s3cret")));
     Ok(())

@@ -56,8 +56,7 @@ pub fn run(cluster: &Cluster, line: &str, kill: Option<Kill>, mut meanwhile: imp
     let relay = TcpListener::bind((cluster.network.address(1), 0))?;
     relay.set_nonblocking(true)?;
     let output = File::create(cluster.path("said"))?;
-    let mut command = cluster.command(&line.split_whitespace().collect::<Vec<_>>());
-    command.env("CONSUL_HTTP_ADDR", relay.local_addr()?.to_string()).env("CONSUL_HTTP_TOKEN", &cluster.token);
+    let mut command = cluster.manager().at(relay.local_addr()?).command(line);
     command.env("PATH", format!("{}:{}", cluster.path("").display(), std::env::var("PATH")?));
     let mut child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?;
     let deadline = Instant::now() + TIMEOUT;

@@ -1,7 +1,5 @@
 //! A remote board as the servers and the commands see it. Firmware in an emulator would need a minute for each step.
 
-use std::net::SocketAddr;
-
 use agent_core::wire::{channel::Keys, crypt::Key};
 use agent_embedded::{
     provision::Settings,
@@ -80,8 +78,7 @@ impl Hardware {
     fn register(&mut self, cluster: &Cluster) -> Result<()> {
         self.starts += 1;
         let Settings { node_name, token, .. } = self.settings();
-        let mut channel =
-            Channel::open(SocketAddr::new(cluster.network.address(1), cluster.network.ports.server), token)?;
+        let mut channel = Channel::open(cluster.server().rpc(), token)?;
         channel.call(HEARTBEAT, &channel::heartbeat(node_name, &self.id, [192, 168, 1, 10].into(), 900))??;
         let mut meta = json!({"board": "pico-w", "lictor-start": format!("{} requested", self.starts)});
         for (key, value) in self.metadata.all_pairs().iter() {

@@ -6,6 +6,7 @@ use agent_core::rand::Rng;
 use agent_embedded::provision::{MoreSettings, Settings};
 use agent_tests::{
     Result,
+    cli::output,
     cluster::Cluster,
     http::{list, text},
     is_long,
@@ -66,7 +67,7 @@ struct User {
 /// Runs one history.
 pub fn run(seed: u64, steps: usize) -> Result<()> {
     let cluster = desk::start()?;
-    let public_key = cluster.run(&["device", "key", "-out=release.key"])?.trim().to_owned();
+    let public_key = cluster.run("device key -out=release.key")?.trim().to_owned();
     let mut user =
         User { cluster, rng: Rng::from_seed(&seed_bytes(seed, 0)), public_key, step: 0, snapshots: Vec::new() };
     let mut boards = ["oven", "pump", "gate"].map(|name| Board { name, ..Board::default() });
@@ -270,12 +271,8 @@ impl User {
             self.attempt(&format!("snapshot restore {file}"))?;
         } else {
             println!("{file} is restored on another computer. The disks were lost: {has_lost_disks}");
-            let mut command = self.cluster.command(&["snapshot", "restore", &format!("../{file}")]);
-            let done = command
-                .current_dir(self.cluster.path("cluster"))
-                .env("CONSUL_HTTP_TOKEN", &self.cluster.token)
-                .output()?;
-            check(done.status.success(), || format!("{done:?}"))?;
+            let mut command = self.cluster.manager().command(&format!("snapshot restore ../{file}"));
+            output(command.current_dir(self.cluster.path("cluster")))?;
         }
         for board in boards.iter_mut() {
             if !has_lost_disks {
@@ -286,11 +283,8 @@ impl User {
             }
         }
         let valid = |user: &User| {
-            boards
-                .iter()
-                .flat_map(|board| &board.tokens)
-                .filter(|token| user.token(token).is_some())
-                .collect::<BTreeSet<_>>()
+            let tokens = boards.iter().flat_map(|board| &board.tokens);
+            tokens.filter(|token| user.token(token).is_some()).collect::<BTreeSet<_>>()
         };
         let before = valid(self);
         self.run("device restore")?;
@@ -401,8 +395,8 @@ impl User {
     }
 
     fn token(&self, secret: &str) -> Option<Value> {
-        let mut answer = self.cluster.servers[0].http.send("GET", "/v1/acl/token/self", secret, "").unwrap();
-        (answer.status() != 403).then(|| serde_json::from_slice(&answer.body_mut().read_to_vec().unwrap()).unwrap())
+        let answer = self.cluster.server().http.with_token(secret).ask("/v1/acl/token/self").unwrap();
+        (answer.status != 403).then(|| serde_json::from_str(&answer.body).unwrap())
     }
 }
 

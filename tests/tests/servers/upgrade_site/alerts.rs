@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use agent_tests::{
     Result,
+    cluster::Cluster,
     http::{list, text},
     receiver::Receiver,
     wait,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::TIMEOUT;
 
@@ -24,13 +25,11 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    pub fn start() -> Result<Self> {
-        Ok(Alerts { receiver: Receiver::start()?, expected: Said::new() })
-    }
-
-    /// The config file that makes a server send them.
-    pub fn settings(&self) -> Value {
-        json!({"lictor": {"notify": {"url": self.receiver.url("/"), "after": "10s"}}})
+    /// Makes the servers send their alerts here.
+    pub fn enable(cluster: &Cluster) -> Result<Self> {
+        let receiver = Receiver::start()?;
+        cluster.set_notify(&json!({"url": receiver.url("/"), "after": "10s"}))?;
+        Ok(Alerts { receiver, expected: Said::new() })
     }
 
     /// Waits until the receiver has got one more alert about each of `nodes`, and nothing that was not expected.

@@ -2,8 +2,7 @@
 
 use agent_tests::{
     Result,
-    cluster::SETTLE_TIMEOUT,
-    cluster::{Agent, Cluster},
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT},
     http::{list, text},
     wait,
 };
@@ -26,7 +25,7 @@ impl History {
         let mut newest = Vec::new();
         for server in &cluster.servers {
             newest = wait::until(&format!("the history of {}", server.name), SETTLE_TIMEOUT, || {
-                let entries = read(cluster, server)?;
+                let entries = read(server)?;
                 self.compare(&entries, recovered)
                     .map_err(|error| format!("{error}, in {}", Value::from(entries.clone())))?;
                 Ok(entries)
@@ -39,7 +38,7 @@ impl History {
     /// Waits until all entries about `nodes` that were open have an end, and still their beginning.
     pub fn has_ended(&self, cluster: &Cluster, nodes: &[&str]) -> Result<()> {
         wait::until("the ends in the history", SETTLE_TIMEOUT, || {
-            let entries = read(cluster, &cluster.servers[0])?;
+            let entries = read(&cluster.servers[0])?;
             for earlier in self.entries.iter().filter(|entry| nodes.contains(&text(entry, "Node"))) {
                 if earlier["Kind"] == "never-joined" && find(&entries, earlier).is_err() {
                     // The board has joined within its first minutes.
@@ -77,8 +76,8 @@ fn of<'a>(entries: &'a [Value], node: &str) -> impl Iterator<Item = &'a Value> {
 
 /// Returns the server's own entries, without those about servers: a restart may count as a failure. Only old servers list
 /// the short wait before a board has joined.
-fn read(cluster: &Cluster, server: &Agent) -> Result<Vec<Value>> {
-    let history = server.http.with_token(&cluster.token).request("GET", "/v1/health/history?stale&limit=5000", "")?;
+fn read(server: &Agent) -> Result<Vec<Value>> {
+    let history = server.api().get("/v1/health/history?stale&limit=5000")?;
     let mut entries = list(&history["Entries"]).to_vec();
     entries.retain(|entry| !text(entry, "Node").starts_with("server-"));
     entries.retain(|entry| entry["Kind"] != "never-joined" || entry["Node"] == "drawer");

@@ -24,8 +24,8 @@ impl Watched {
         let (printer, camera) = (Receiver::start()?, Receiver::start()?);
         camera.set_down(true);
         for (name, page) in [("printer", &printer), ("camera", &camera)] {
-            let (name, url) = (format!("-name={name}"), format!("-http={}", page.url("/")));
-            cluster.manage(&["services", "register", &name, &url, "-address=127.0.0.1", "-interval=1s"])?;
+            let url = page.url("/");
+            cluster.manage(&format!("services register -name={name} -http={url} -address=127.0.0.1 -interval=1s"))?;
         }
         alerts.expect(&["camera"], "firing")?;
         Ok(Watched { printer, camera, since: first_outage(cluster)? })
@@ -49,7 +49,7 @@ impl Watched {
     pub fn recover_and_move(&self, cluster: &Cluster, alerts: &mut Alerts) -> Result<()> {
         self.camera.set_down(false);
         alerts.expect(&["camera"], "resolved")?;
-        cluster.manage(&["services", "move"])?;
+        cluster.manage("services move")?;
         self.printer.set_down(true);
         alerts.expect(&["printer"], "firing")
     }
