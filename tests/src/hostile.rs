@@ -26,7 +26,7 @@ use agent_core::{
 };
 use serde_json::Value;
 
-use crate::Result;
+use crate::{Result, http::list};
 
 pub use heavy::Siege;
 
@@ -38,23 +38,28 @@ const GHOSTS: usize = 64;
 /// Longest time for the answer to an honest ping. After that a member would ask others (gossip.md §7.8).
 pub const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Returns the test vectors of one transport, `udp` or `tcp`. They are captured and constructed messages.
-///
-/// # Errors
-///
-/// When the vectors are not where they should be.
-pub fn vectors(transport: &str) -> Result<Vec<Vec<u8>>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../agent-core/vectors/gossip");
+/// Returns the entries of all files in a folder of the test vectors, in the order of the files' names.
+pub fn captured(folder: &str) -> Result<Vec<Value>> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../agent-core/vectors").join(folder);
     let mut files = std::fs::read_dir(folder)?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
     files.sort();
     let mut all = Vec::new();
     for file in files {
-        let list: Value = serde_json::from_slice(&std::fs::read(file)?)?;
-        for vector in crate::http::list(&list).iter().filter(|vector| vector["transport"] == transport) {
-            let hex = vector["hex"].as_str().ok_or("a vector without bytes")?;
-            let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
-            all.push(bytes.collect::<std::result::Result<Vec<u8>, _>>()?);
-        }
+        all.extend_from_slice(list(&serde_json::from_slice(&std::fs::read(file)?)?));
+    }
+    Ok(all)
+}
+
+/// Returns the bytes of a hexadecimal text.
+pub fn unhex(hex: &str) -> Result<Vec<u8>> {
+    (0..hex.len()).step_by(2).map(|at| Ok(u8::from_str_radix(&hex[at..at + 2], 16)?)).collect()
+}
+
+/// Returns the test vectors of one transport, `udp` or `tcp`. They are captured and constructed messages.
+pub fn vectors(transport: &str) -> Result<Vec<Vec<u8>>> {
+    let mut all = Vec::new();
+    for vector in captured("gossip")?.iter().filter(|vector| vector["transport"] == transport) {
+        all.push(unhex(vector["hex"].as_str().ok_or("a vector without bytes")?)?);
     }
     if all.len() > 10 { Ok(all) } else { Err(format!("only {} vectors of {transport}", all.len()).into()) }
 }
@@ -251,7 +256,10 @@ impl Attacker {
             4 => noise(&mut self.rng),
             5..7 => self.bombs[self.rng.below(self.bombs.len())].clone(),
             7 => self.huge_counts(),
-            8 => return (self.seal(self.foreign, spoil(&self.datagrams, &mut self.rng.clone())), false),
+            8 => {
+                let spoilt = spoil(&self.datagrams, &mut self.rng.clone());
+                return (seal(&self.foreign, &mut self.nonces, &[], &spoilt), false);
+            }
             9 if !self.kept.is_empty() => return (self.kept.clone(), false),
             9..12 => {
                 in_its_name = true;
@@ -383,15 +391,16 @@ impl Attacker {
     }
 
     fn seal_for(&mut self, victim: &Victim, plain: Vec<u8>) -> Vec<u8> {
-        if let Some(key) = victim.key { self.seal(key, plain) } else { plain }
+        if let Some(key) = &victim.key { seal(key, &mut self.nonces, &[], &plain) } else { plain }
     }
+}
 
-    fn seal(&mut self, key: Key, plain: Vec<u8>) -> Vec<u8> {
-        let mut buf = [&[0; 1 + crypt::NONCE][..], &plain, &[0; crypt::TAG]].concat();
-        let len = crypt::seal(&key, self.nonces.fresh(), &[], &mut buf, plain.len()).unwrap_or(0);
-        buf.truncate(len);
-        buf
-    }
+/// Encrypts a gossip message, and authenticates `additional` with it.
+pub(crate) fn seal(key: &Key, nonces: &mut Nonces, additional: &[u8], plain: &[u8]) -> Vec<u8> {
+    let mut buf = [&[0; 1 + crypt::NONCE][..], plain, &[0; crypt::TAG]].concat();
+    let len = crypt::seal(key, nonces.fresh(), additional, &mut buf, plain.len()).unwrap_or(0);
+    buf.truncate(len);
+    buf
 }
 
 fn noise(rng: &mut Rng) -> Vec<u8> {

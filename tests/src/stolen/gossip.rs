@@ -3,10 +3,6 @@
 use std::{
     io::{self, Read as _, Write as _},
     net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
     thread,
     time::Duration,
 };
@@ -26,7 +22,13 @@ use agent_core::{
 use serde_json::json;
 
 use super::{Target, pick};
-use crate::{Result, channel::pack, hostile::message, ports::Ports};
+use crate::{
+    Result,
+    channel::pack,
+    faults::Load,
+    hostile::{message, seal},
+    ports::Ports,
+};
 
 /// Tags that announce problems, also those of the whole cluster.
 const PROBLEMS: [(&str, &str); 8] = [
@@ -41,7 +43,7 @@ const PROBLEMS: [(&str, &str); 8] = [
 ];
 /// A member that refutes a leave advances its Lamport clock by 1,024. The next message must be later.
 const LTIME_STEP: u64 = 4096;
-/// Time between two checks whether the threads should end.
+/// The longest wait for a ping, after which callers of the RPC port get their turn.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The gossip port of the thief.
@@ -52,7 +54,8 @@ pub(super) struct Gossip {
     ports: Ports,
     agents: Vec<SocketAddr>,
     ltime: u64,
-    is_silent: Arc<AtomicBool>,
+    /// Answers pings and callers, until the thief goes silent.
+    answers: Option<Load>,
 }
 
 impl Gossip {
@@ -61,23 +64,22 @@ impl Gossip {
         let (socket, listener) = (UdpSocket::bind((ip, ports.serf_lan))?, TcpListener::bind((ip, ports.server))?);
         socket.set_read_timeout(Some(POLL))?;
         listener.set_nonblocking(true)?;
-        let (is_silent, address) = (Arc::<AtomicBool>::default(), socket.local_addr()?);
-        let (pings, stop) = (socket.try_clone()?, is_silent.clone());
-        thread::spawn(move || {
-            let mut nonces = Nonces::new(&[1; 32], 0, "acks", address);
-            while !stop.load(Ordering::Relaxed) {
-                answer_ping(&pings, &key, &mut nonces);
-                if let Ok((stream, _)) = listener.accept() {
-                    thread::spawn(move || forward(stream, server));
-                }
+        let address = socket.local_addr()?;
+        let pings = socket.try_clone()?;
+        let mut nonces = Nonces::new(&[1; 32], 0, "acks", address);
+        let answers = Load::start("the thief's ports", Duration::ZERO, move |_| {
+            answer_ping(&pings, &key, &mut nonces);
+            if let Ok((stream, _)) = listener.accept() {
+                thread::spawn(move || forward(stream, server));
             }
+            Ok(())
         });
         let nonces = Nonces::new(&[1; 32], 0, "thief", address);
-        Ok(Gossip { key, nonces, socket, ports, agents, ltime: 0, is_silent })
+        Ok(Gossip { key, nonces, socket, ports, agents, ltime: 0, answers: Some(answers) })
     }
 
-    pub fn go_silent(&self) {
-        self.is_silent.store(true, Ordering::Relaxed);
+    pub fn go_silent(&mut self) {
+        self.answers = None;
     }
 
     /// Fires a user event.
@@ -203,21 +205,8 @@ impl Gossip {
     }
 }
 
-impl Drop for Gossip {
-    fn drop(&mut self) {
-        self.go_silent();
-    }
-}
-
 fn of_serf(emit: impl Fn(&mut Writer<'_>)) -> Vec<u8> {
     [vec![envelope::USER], message(emit)].concat()
-}
-
-fn seal(key: &Key, nonces: &mut Nonces, additional: &[u8], plain: &[u8]) -> Vec<u8> {
-    let mut buf = [&[0; 1 + crypt::NONCE][..], plain, &[0; crypt::TAG]].concat();
-    let len = crypt::seal(key, nonces.fresh(), additional, &mut buf, plain.len()).unwrap_or(0);
-    buf.truncate(len);
-    buf
 }
 
 /// Waits for a datagram, and answers its pings whomever they are for.

@@ -208,7 +208,7 @@ impl Thief {
 
     /// Stops answering pings, so that the members that it has invented fail.
     pub fn go_silent(&mut self) {
-        self.gossip.iter_mut().for_each(|gossip| gossip.go_silent());
+        self.gossip.iter_mut().for_each(Gossip::go_silent);
     }
 
     /// Sends a heartbeat. It needs a new connection, because each is for one node.

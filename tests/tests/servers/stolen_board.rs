@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     fs,
     net::IpAddr,
-    process::Command,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -14,12 +13,11 @@ use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
     channel::{Channel, HEARTBEAT, heartbeat},
-    cluster::Cluster,
-    cluster::{SETTLE_TIMEOUT, Status},
+    cli::{has, is_refused},
+    cluster::{Agent, Cluster, Role, SETTLE_TIMEOUT, Status},
     http::{list, text},
     peers,
     ports::Network,
-    process::Process,
     receiver::Receiver,
     repetitions,
     seeds::{self, Replay},
@@ -84,7 +82,7 @@ fn until<T>(what: &str, look: impl FnMut() -> Result<T>) -> Result<T> {
 }
 
 fn register(cluster: &Cluster, node: &Value) -> Result<()> {
-    cluster.request("PUT", "/v1/catalog/register", &node.to_string()).map(drop)
+    cluster.put("/v1/catalog/register", node).map(drop)
 }
 
 /// Writes what a board leaves in the catalog when it is switched off.
@@ -98,20 +96,14 @@ fn register_off_board(cluster: &Cluster) -> Result<()> {
 }
 
 /// Starts three servers and a client, with nodes of all kinds, and with locks.
-fn site(receiver: &Receiver, board_port: u16) -> Result<Cluster> {
+fn site(board_port: u16) -> Result<Cluster> {
+    // The servers start with their receiver, so that none of their tags is on its way when a test reads the problems.
+    let receiver = Receiver::start()?;
     let notify = json!({"lictor": {"board_port": board_port, "notify": {"url": receiver.url("/"), "after": "1s"}}});
-    let mut cluster = Cluster::secure().servers(3).server_settings(notify).start()?;
-    cluster.add_client(Program::Lictor, &json!({}))?;
-    cluster.clients[0].http.with_token(&cluster.token).request(
-        "PUT",
-        "/v1/agent/service/register",
-        r#"{"Name": "web"}"#,
-    )?;
-    cluster.servers[1].http.with_token(&cluster.token).request(
-        "PUT",
-        "/v1/agent/service/register",
-        r#"{"Name": "thermo"}"#,
-    )?;
+    let mut cluster = Cluster::secure().servers(3).clients(1).server_settings(notify).start()?;
+    cluster.receiver = receiver;
+    cluster.clients[0].api().put("/v1/agent/service/register", r#"{"Name": "web"}"#)?;
+    cluster.servers[1].api().put("/v1/agent/service/register", r#"{"Name": "thermo"}"#)?;
     let nas =
         json!({"Node": "nas", "ID": "11111111-1111-1111-1111-111111111111", "Address": cluster.network.address(20)});
     let lamp = json!({"Node": "lamp", "Address": cluster.network.address(21), "NodeMeta": {"external-node": "true"}});
@@ -132,12 +124,11 @@ fn site(receiver: &Receiver, board_port: u16) -> Result<Cluster> {
         })?;
     }
     for (node, check) in [("server-2", "serfHealth"), ("nas", "disk"), (CLIENT, "serfHealth")] {
-        let session = json!({"Node": node, "NodeChecks": [check]}).to_string();
-        let session = cluster.request("PUT", "/v1/session/create", &session)?;
+        let session = cluster.put("/v1/session/create", &json!({"Node": node, "NodeChecks": [check]}))?;
         assert_eq!(cluster.request("PUT", &format!("/v1/kv/locks/{node}?acquire={}", text(&session, "ID")), "")?, true);
     }
     until("the services", || cluster.shows_service(CLIENT, "web").and(cluster.shows_service("server-2", "thermo")))?;
-    until("three voters", || wait::check(voters(&cluster)?.len() == 3, String::new))?;
+    wait_for_three_voters(&cluster)?;
     Ok(cluster)
 }
 
@@ -148,7 +139,7 @@ fn remote_board(cluster: &Cluster) -> Result<impl Fn(usize) -> Result<()>> {
     let node = json!({
         "Node": REMOTE, "ID": id, "Address": address, "NodeMeta": {"board": "pico-w"}, "Service": {"Service": "thermo"},
     });
-    let server = (cluster.network.address(1), cluster.network.ports.server).into();
+    let server = cluster.servers[0].rpc();
     let send = move |interval| -> Result<()> {
         Channel::open(server, &token)?.call(HEARTBEAT, &heartbeat(REMOTE, id, address, interval))??;
         Ok(())
@@ -167,6 +158,10 @@ fn voters(cluster: &Cluster) -> Result<Vec<String>> {
     Ok(voters)
 }
 
+fn wait_for_three_voters(cluster: &Cluster) -> Result<()> {
+    until("three voters", || wait::check(voters(cluster)?.len() == 3, String::new))
+}
+
 /// Reads all that lies outside the stolen board's node.
 fn parts(cluster: &Cluster) -> Result<Parts> {
     let mut parts = Parts::new();
@@ -179,9 +174,8 @@ fn parts(cluster: &Cluster) -> Result<Parts> {
         }
     }
     // The leader itself writes its alerts.
-    for key in
-        list(&cluster.get("/v1/kv/?recurse")?).iter().filter(|key| !text(key, "Key").starts_with("lictor/alerts"))
-    {
+    let keys = cluster.get("/v1/kv/?recurse")?;
+    for key in list(&keys).iter().filter(|key| !text(key, "Key").starts_with("lictor/alerts")) {
         parts.insert(format!("key/{}", text(key, "Key")), key.clone());
     }
     for session in list(&cluster.get("/v1/session/list")?) {
@@ -190,9 +184,8 @@ fn parts(cluster: &Cluster) -> Result<Parts> {
     let raft = cluster.get("/v1/operator/raft/configuration")?;
     parts.insert("raft".into(), json!([raft["Index"], list(&raft["Servers"]).len(), voters(cluster)?]));
     parts.insert("tokens".into(), cluster.get("/v1/acl/tokens")?);
-    parts.insert("keyring".into(), fs::read_to_string(cluster.servers[0].path("data/serf/local.keyring"))?.into());
-    let status = cluster.command(&["status", "-format=json"]).env("CONSUL_HTTP_TOKEN", &cluster.token).output()?;
-    let status: Value = serde_json::from_slice(&status.stdout)?;
+    parts.insert("keyring".into(), fs::read_to_string(cluster.servers[0].data("serf/local.keyring"))?.into());
+    let status: Value = serde_json::from_str(&cluster.manager().outcome("status -format=json")?.out)?;
     let problems = status["Overview"]["Problems"].as_array().ok_or("`status` has no list of problems")?;
     let of_cluster = problems.iter().filter(|it| ["split", "disk", "servers", "alerts"].contains(&text(it, "Kind")));
     parts.insert("problems of the cluster".into(), of_cluster.cloned().collect());
@@ -204,12 +197,8 @@ fn stays_small(cluster: &Cluster, thief: &mut Thief, rng: &mut Rng) -> Result<bo
     let steps = [thief.grow(rng)?, thief.grow(rng)?].concat();
     let instances = until("a leader", || cluster.get("/v1/health/service/thermo"))?;
     let own: Value = list(&instances).iter().filter(|it| text(&it["Node"], "Node") == STOLEN).cloned().collect();
-    let stored = until("a leader", || {
-        Ok(json!([
-            cluster.get(&format!("/v1/catalog/node/{STOLEN}"))?,
-            cluster.get(&format!("/v1/health/node/{STOLEN}"))?
-        ]))
-    })?;
+    let read = |route: &str| cluster.get(&format!("/v1/{route}/node/{STOLEN}"));
+    let stored = until("a leader", || Ok(json!([read("catalog")?, read("health")?])))?;
     for (what, size) in [("its instances", own.to_string().len()), ("its node", stored.to_string().len())] {
         wait::check(size <= MAX_ANSWER, || format!("{size} bytes for {what}, after:\n{}", steps.join("\n")))?;
     }
@@ -228,14 +217,19 @@ fn forbidden(before: &Parts, after: &Parts) -> Vec<String> {
 }
 
 /// Lets a check fail that has nothing to do with the board, and waits for its alert.
-fn raises_alert(cluster: &Cluster, receiver: &Receiver, seed: u32) -> Result<()> {
+fn raises_alert(cluster: &Cluster, seed: u32) -> Result<()> {
     let node = format!("smoke-{seed}");
     register(cluster, &json!({"Node": node, "Address": cluster.network.address(23), "Check": {"Name": "smoke"}}))?;
     until("an unrelated alert", || {
         let is_it = |message: &Value| list(&message["alerts"]).iter().any(|alert| alert["node"] == node);
-        wait::check(receiver.messages().iter().any(is_it), || format!("{:?}", receiver.messages().last()))
+        let messages = cluster.receiver.messages();
+        wait::check(messages.iter().any(is_it), || format!("{:?}", messages.last()))
     })?;
-    cluster.request("PUT", "/v1/catalog/deregister", &json!({ "Node": node }).to_string()).map(drop)
+    cluster.put("/v1/catalog/deregister", &json!({ "Node": node })).map(drop)
+}
+
+fn rng_of(seed: u32) -> Rng {
+    Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]))
 }
 
 /// Whether the user has chosen the seeds. A few of them may contain nothing that the board is allowed to do.
@@ -246,8 +240,7 @@ fn is_replay() -> bool {
 /// Gossip acts a moment later, so the cause of a failure may be in the seed before the one that is named. Replay both.
 #[test]
 fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
-    let receiver = Receiver::start()?;
-    let cluster = site(&receiver, Network::free()?.ports.server)?;
+    let cluster = site(Network::free()?.ports.server)?;
     let remote_heartbeat = remote_board(&cluster)?;
     let image = cluster.provision(STOLEN, &[])?;
     let [own, client, servers @ ..]: [IpAddr; 5] = [9, 4, 1, 2, 3].map(|host| cluster.network.address(host));
@@ -257,7 +250,7 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
 
     let (seeds, mut has_written, mut has_joined) = (seeds::or(0..repetitions(25, 1000)), false, false);
     for &seed in &seeds {
-        let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]));
+        let mut rng = rng_of(seed);
         let mut steps = Vec::new();
         for _ in 0..STEPS {
             steps.push(thief.step(&mut rng)?);
@@ -281,7 +274,7 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
         let _ = register_off_board(&cluster);
         remote_heartbeat(900)?;
         if seed % 50 == 49 || seeds.last() == Some(&seed) {
-            raises_alert(&cluster, &receiver, seed)?;
+            raises_alert(&cluster, seed)?;
         }
     }
     assert!(has_written || is_replay(), "the servers have ignored even what the board may register");
@@ -303,8 +296,8 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
 
 #[test]
 fn the_board_port_allows_no_exception() -> Result<()> {
-    let (receiver, port) = (Receiver::start()?, Network::free()?.ports.server);
-    let cluster = site(&receiver, port)?;
+    let port = Network::free()?.ports.server;
+    let cluster = site(port)?;
     let remote_heartbeat = remote_board(&cluster)?;
     let servers = [1, 2, 3].map(|host| (cluster.network.address(host), port).into());
     let mut thief = Thief::remote(&cluster.provision(STOLEN, &[])?, cluster.network.address(9), servers.into())?;
@@ -313,7 +306,7 @@ fn the_board_port_allows_no_exception() -> Result<()> {
 
     let (seeds, mut has_written) = (seeds::or(0..repetitions(8, 250)), false);
     for &seed in &seeds {
-        let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]));
+        let mut rng = rng_of(seed);
         let steps = (0..STEPS).map(|_| thief.step(&mut rng)).collect::<Result<Vec<_>>>();
         let steps = steps.map_err(|error| format!("{}: {error}", Replay(seed)))?;
         stays_small(&cluster, &mut thief, &mut rng).map_err(|error| format!("{}: {error}", Replay(seed)))?;
@@ -322,7 +315,7 @@ fn the_board_port_allows_no_exception() -> Result<()> {
         remote_heartbeat(900)?;
     }
     assert!(has_written || is_replay(), "the servers have ignored even what the board may do");
-    raises_alert(&cluster, &receiver, seeds[0])?;
+    raises_alert(&cluster, seeds[0])?;
 
     // Servers of 0.2 have stored this metadata for a board.
     let meta = json!({"device": "udp", "consul-network-segment": ""});
@@ -351,16 +344,16 @@ fn register_marked(cluster: &Cluster, name: &str, site: Option<&str>, mark: &str
 #[test]
 fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
     let port = Network::free()?.ports.server;
-    let mut cluster = Cluster::secure().server_settings(json!({"lictor": {"board_port": port}})).start()?;
+    let cluster = Cluster::secure().server_settings(json!({"lictor": {"board_port": port}})).start()?;
     // The anonymous token must not be a way around the site.
     let rules = r#"node_prefix "" { policy = "write" } service_prefix "" { policy = "write" }"#;
-    cluster.request("PUT", "/v1/acl/policy", &json!({"Name": "all", "Rules": rules}).to_string())?;
+    cluster.put("/v1/acl/policy", &json!({"Name": "all", "Rules": rules}))?;
     let anonymous = "/v1/acl/token/00000000-0000-0000-0000-000000000002";
-    cluster.request("PUT", anonymous, &json!({"Policies": [{"Name": "all"}]}).to_string())?;
+    cluster.put(anonymous, &json!({"Policies": [{"Name": "all"}]}))?;
     register_marked(&cluster, "broker", None, "of-everybody")?;
     register_marked(&cluster, "fridge", Some("Acme"), "of-its-site")?;
     register_marked(&cluster, "vault", Some("rival"), "of-the-rival")?;
-    let has = |replies: &[u8], mark: &str| replies.windows(mark.len()).any(|part| part == mark.as_bytes());
+    let holds = |replies: &[u8], mark: &str| replies.windows(mark.len()).any(|part| part == mark.as_bytes());
 
     for (name, site, port) in [(STOLEN, "acme", port), (OFF, "acme", cluster.network.ports.server), (REMOTE, "", port)]
     {
@@ -369,7 +362,7 @@ fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
         let mut thief = Thief::remote(&cluster.provision(name, &flags)?, cluster.network.address(9), servers)?;
         thief.aim(list(&cluster.get("/v1/catalog/nodes")?))?;
         for seed in seeds::or(0..repetitions(5, 100)) {
-            let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]));
+            let mut rng = rng_of(seed);
             for _ in 0..STEPS {
                 let step = thief.step(&mut rng)?;
                 let node = cluster.get(&format!("/v1/catalog/node/{name}"))?;
@@ -377,9 +370,9 @@ fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
             }
         }
         thief.read_everything()?;
-        assert!(has(&thief.replies, "of-everybody"), "{name} at port {port}");
-        assert!(has(&thief.replies, "of-its-site"), "{name} at port {port}");
-        assert_eq!(has(&thief.replies, "of-the-rival"), site.is_empty(), "{name} at port {port}");
+        assert!(holds(&thief.replies, "of-everybody"), "{name} at port {port}");
+        assert!(holds(&thief.replies, "of-its-site"), "{name} at port {port}");
+        assert_eq!(holds(&thief.replies, "of-the-rival"), site.is_empty(), "{name} at port {port}");
         // The next thief has the same node ID.
         cluster.run(&["device", "remove", "-cluster=cluster", name])?;
     }
@@ -389,7 +382,7 @@ fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
 #[test]
 fn a_board_that_registers_much_meets_its_quota_and_is_a_problem() -> Result<()> {
     let cluster = Cluster::secure().start()?;
-    let servers = vec![(cluster.network.address(1), cluster.network.ports.server).into(); 3];
+    let servers = vec![cluster.servers[0].rpc(); 3];
     let mut thief = Thief::remote(&cluster.provision(STOLEN, &[])?, cluster.network.address(9), servers)?;
     let mut rng = Rng::from_seed(&[1; 32]);
     let mut has_met_quota = false;
@@ -397,10 +390,7 @@ fn a_board_that_registers_much_meets_its_quota_and_is_a_problem() -> Result<()> 
         has_met_quota |= stays_small(&cluster, &mut thief, &mut rng)?;
     }
     assert!(has_met_quota, "the board has registered too little to show anything");
-    until("the problem in `status`", || {
-        let status = cluster.manage(&["status"])?;
-        wait::check(status.contains("quota of 128 KiB"), || status)
-    })
+    cluster.manager().wait_for("status", &["quota of 128 KiB"]).map(drop)
 }
 
 #[test]
@@ -408,13 +398,10 @@ fn a_machine_with_the_labels_of_a_device_is_neither_listed_nor_removed() -> Resu
     let mut cluster = Cluster::secure().start()?;
     cluster.add_client(Program::Lictor, &json!({"node_meta": {"device": "udp", "board": "rpi4"}}))?;
     let node = || cluster.get(&format!("/v1/catalog/node/{CLIENT}"));
-    wait::until("the labels", RECOVERY_TIMEOUT, || {
-        wait::check(node()?["Node"]["Meta"]["board"] == "rpi4", String::new)
-    })?;
+    cluster.node(CLIENT).within(RECOVERY_TIMEOUT).wait_for_meta(&[("board", "rpi4")])?;
     let before = node()?["Node"]["CreateIndex"].clone();
-    assert!(!cluster.manage(&["device", "list"])?.contains(CLIENT));
-    let refusal = cluster.run(&["device", "remove", "-cluster=cluster", CLIENT]).expect_err("it is no device");
-    assert!(refusal.to_string().contains("There is no device"), "{refusal}");
+    assert!(!cluster.manage("device list")?.contains(CLIENT));
+    is_refused(cluster.run(&["device", "remove", "-cluster=cluster", CLIENT]), "There is no device")?;
     assert_eq!(node()?["Node"]["CreateIndex"], before);
     Ok(())
 }
@@ -424,52 +411,41 @@ fn a_machine_with_the_labels_of_a_device_is_neither_listed_nor_removed() -> Resu
 fn all_servers_show_a_revoked_remote_board_as_late_and_then_name_its_token() -> Result<()> {
     let cluster = Cluster::secure().servers(3).start()?;
     remote_board(&cluster)?(10)?;
-    let listed = cluster.manage(&["device", "list"])?;
+    let listed = cluster.manage("device list")?;
     assert!(listed.contains("remote from 127.") && listed.contains(env!("CARGO_PKG_VERSION")), "{listed}");
     let tokens = cluster.get("/v1/acl/tokens")?;
     let token = list(&tokens).iter().find(|it| text(it, "Description").ends_with(REMOTE)).ok_or("no token")?;
     cluster.request("DELETE", &format!("/v1/acl/token/{}", text(token, "AccessorID")), "")?;
     for wanted in ["is overdue", "token was deleted"] {
         for server in &cluster.servers {
-            let address = format!("-http-addr={}", server.http.address());
             wait::until(wanted, RECOVERY_TIMEOUT, || {
-                let shown = [cluster.manage(&["status", &address])?, cluster.manage(&["device", "list", &address])?];
-                wait::check(shown.iter().all(|text| text.contains(wanted)), || shown.concat())
+                has(&server.cli().run("status")?, wanted)?;
+                has(&server.cli().run("device list")?, wanted)
             })?;
         }
     }
     Ok(())
 }
 
-/// Starts a server that has only the gossip key, as host `host`.
-fn impostor(cluster: &Cluster, host: u8, id: &str) -> Result<Process> {
-    let (name, ports) = (format!("z{host}"), cluster.network.ports);
-    let config = json!({
-        "server": true, "node_name": name, "node_id": id, "data_dir": cluster.path(&name),
-        "bind_addr": cluster.network.address(host), "retry_join": [cluster.network.address(1)],
+/// Starts a server that has only the gossip key and the ID of `victim`, as host `host`.
+fn impostor(cluster: &Cluster, host: u8, victim: &Agent) -> Result<Agent> {
+    let ports = cluster.network.ports;
+    let settings = json!({
+        "node_name": format!("z{host}"), "bootstrap_expect": 0,
+        "node_id": fs::read_to_string(victim.data("node-id"))?.trim(),
         "encrypt": fs::read_to_string(cluster.path("cluster/gossip-key"))?.trim(),
         "ports": {"http": -1, "dns": -1, "serf_wan": -1, "server": ports.server, "serf_lan": ports.serf_lan},
     });
-    let file = cluster.path(&format!("{name}.json"));
-    fs::write(&file, config.to_string())?;
-    let mut command = Command::new(Program::Lictor.program()?);
-    command.args(["agent", "-config-file"]).arg(file);
-    Process::start(&name, command, &cluster.path(&format!("{name}.log")))
+    Agent::start(cluster.network, host, Program::Lictor, Role::Server(1), &settings)
 }
 
 #[test]
 fn the_id_of_a_server_moves_only_with_its_certificate() -> Result<()> {
     let mut cluster = Cluster::secure().servers(3).start()?;
-    let before = until("three voters", || {
-        voters(&cluster).and_then(|voters| wait::check(voters.len() == 3, String::new).map(|()| voters))
-    })?;
-    let ids = [1, 2].map(|at| fs::read_to_string(cluster.servers[at].path("data/node-id")));
-    let ids = ids.into_iter().collect::<std::io::Result<Vec<_>>>()?;
-    let _impostors = [impostor(&cluster, 12, ids[0].trim())?, impostor(&cluster, 13, ids[1].trim())?];
-    until("the problem in `status`", || {
-        let status = cluster.manage(&["status"])?;
-        wait::check(["z12", "z13", "has not proved it"].iter().all(|part| status.contains(part)), || status)
-    })?;
+    wait_for_three_voters(&cluster)?;
+    let before = voters(&cluster)?;
+    let _impostors = [impostor(&cluster, 12, &cluster.servers[1])?, impostor(&cluster, 13, &cluster.servers[2])?];
+    cluster.manager().wait_for("status", &["z12", "z13", "has not proved it"])?;
     assert_eq!(voters(&cluster)?, before);
     assert_eq!(cluster.request("PUT", "/v1/kv/a", "")?, true);
 
@@ -489,15 +465,11 @@ fn the_id_of_a_server_moves_only_with_its_certificate() -> Result<()> {
 fn a_client_is_renamed_and_moves_with_its_own_token() -> Result<()> {
     let mut cluster = Cluster::secure().start()?;
     cluster.add_client(Program::Lictor, &json!({"leave_on_terminate": false}))?;
-    cluster.clients[0].http.with_token(&cluster.token).request(
-        "PUT",
-        "/v1/agent/service/register",
-        r#"{"Name": "web"}"#,
-    )?;
-    until("the service", || cluster.shows_service(CLIENT, "web"))?;
+    cluster.clients[0].api().put("/v1/agent/service/register", r#"{"Name": "web"}"#)?;
+    cluster.node(CLIENT).wait_for_service("web")?;
     // The new token may not write the former name.
     let token = json!({"NodeIdentities": [{"NodeName": "renamed", "Datacenter": "dc1"}]});
-    let token = cluster.request("PUT", "/v1/acl/token", &token.to_string())?;
+    let token = cluster.put("/v1/acl/token", &token)?;
     let renamed = json!({"node_name": "renamed", "acl": {"tokens": {"agent": token["SecretID"]}}});
     for (host, mut settings) in [(2, renamed), (5, json!({}))] {
         let address = cluster.network.address(host);
@@ -517,10 +489,10 @@ fn a_client_is_renamed_and_moves_with_its_own_token() -> Result<()> {
 
 #[test]
 fn a_large_request_counts_as_many_calls() -> Result<()> {
-    let mut cluster = Cluster::secure().start()?;
+    let cluster = Cluster::secure().start()?;
     let (id, address) = ("55555555-5555-5555-5555-555555555555", cluster.network.address(24));
     let token = Settings::decode(&cluster.provision(STOLEN, &[])?)?.token.to_owned();
-    let mut channel = Channel::open((cluster.network.address(1), cluster.network.ports.server).into(), &token)?;
+    let mut channel = Channel::open(cluster.servers[0].rpc(), &token)?;
     channel.call(HEARTBEAT, &heartbeat(STOLEN, id, address, 900))??;
     let check = json!({"CheckID": "door", "Status": "passing", "Notes": "x".repeat(15 << 10)});
     let request = json!({"Token": token, "Node": STOLEN, "ID": id, "Address": address, "Checks": [check]});

@@ -20,16 +20,16 @@ use std::{
     net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    thread::{self, JoinHandle},
     time::Duration,
 };
 
 use agent_core::rand::Rng;
 use agent_tests::{
     Result,
-    cluster::{Agent, Role},
+    cluster::{Agent, Cluster, Role},
+    faults::Load,
     hostile::spoil,
     hosts::Switch,
     ports::Network,
@@ -37,7 +37,7 @@ use agent_tests::{
     subject::Program,
     wait,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Reactions take milliseconds. The limit is higher, because the machine may also be compiling.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -98,12 +98,8 @@ fn isolated(test: impl FnOnce() -> Result<()> + Send) -> Result<()> {
 }
 
 /// Starts a server that is a cluster by itself.
-fn server(network: Network, settings: &Value) -> Result<Agent> {
-    let mut settings = settings.clone();
-    settings["log_level"] = "info".into();
-    let mut agent = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings)?;
-    agent.ready()?;
-    Ok(agent)
+fn server(settings: Value) -> Result<Agent> {
+    Cluster::plain().settings(settings).settings(json!({"log_level": "info"})).start_server()
 }
 
 /// Fails if a log has a panic. A release ends there, while a debug build only loses a task or a thread.
@@ -116,7 +112,7 @@ fn no_panic(log: &str) -> Result<()> {
 
 /// Returns the result of a test, unless the agent has panicked or does not answer any more.
 fn survived(agent: &Agent, result: Result<()>) -> Result<()> {
-    let answer = agent.http.get("/v1/agent/members");
+    let answer = agent.api().get("/v1/agent/members");
     no_panic(&agent.log())?;
     answer?;
     result
@@ -151,45 +147,29 @@ fn exchange(address: SocketAddr, bytes: &[u8]) -> Result<Vec<u8>> {
 struct Mock {
     address: SocketAddr,
     served: Arc<AtomicUsize>,
-    ends: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+    _load: Load,
 }
 
 impl Mock {
-    fn start(serve: impl FnMut(&TcpStream, &mut Damage) -> Result<()> + Send + 'static) -> Result<Self> {
-        Mock::at((Ipv4Addr::LOCALHOST, 0).into(), serve)
-    }
-
     /// Connections for which `serve` fails do not count as served.
-    fn at(
-        address: SocketAddr,
-        mut serve: impl FnMut(&TcpStream, &mut Damage) -> Result<()> + Send + 'static,
-    ) -> Result<Self> {
-        let listener = TcpListener::bind(address)?;
+    fn start(mut serve: impl FnMut(&TcpStream, &mut Damage) -> Result<()> + Send + 'static) -> Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
-        let (served, ends) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
-        let (counter, has_ended) = (served.clone(), ends.clone());
-        let thread = thread::spawn(move || {
-            let mut damage = Damage::new();
-            for stream in listener.incoming().flatten().take_while(|_| !has_ended.load(Relaxed)) {
-                stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-                stream.set_nodelay(true).unwrap();
-                counter.fetch_add(usize::from(serve(&stream, &mut damage).is_ok()), Relaxed);
-            }
+        listener.set_nonblocking(true)?;
+        let served = Arc::<AtomicUsize>::default();
+        let counter = served.clone();
+        let mut damage = Damage::new();
+        let load = Load::start("the mock", Duration::from_millis(1), move |_| {
+            let Ok((stream, _)) = listener.accept() else { return Ok(()) };
+            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+            stream.set_nodelay(true)?;
+            counter.fetch_add(usize::from(serve(&stream, &mut damage).is_ok()), Relaxed);
+            Ok(())
         });
-        Ok(Mock { address, served, ends, thread: Some(thread) })
+        Ok(Mock { address, served, _load: load })
     }
 
     fn served(&self) -> usize {
         self.served.load(Relaxed)
-    }
-}
-
-impl Drop for Mock {
-    fn drop(&mut self) {
-        self.ends.store(true, Relaxed);
-        if TcpStream::connect(self.address).is_ok() {
-            let _ = self.thread.take().map(JoinHandle::join);
-        }
     }
 }

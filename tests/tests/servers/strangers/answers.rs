@@ -2,7 +2,6 @@
 
 use agent_tests::http::text;
 use rustls::ServerConnection;
-use serde_json::json;
 
 use super::{
     http::read_head,
@@ -138,7 +137,7 @@ fn to_alerts() -> Result<()> {
         let mock = Mock::start(answer_http)?;
         let url = format!("http://{}/api/v2/alerts", mock.address);
         let notify = json!({"url": url, "format": "alertmanager", "heartbeat_url": url});
-        let agent = server(Network::free()?, &json!({"lictor": {"notify": notify}}))?;
+        let agent = server(json!({"lictor": {"notify": notify}}))?;
         let test = || {
             let mut reactions = BTreeSet::new();
             for _ in 0..count(200) {

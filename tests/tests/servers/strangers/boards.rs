@@ -5,15 +5,14 @@ use std::net::UdpSocket;
 use agent_core::wire::channel::{ACCEPTED, HELLO, Initiator, Keys};
 use agent_embedded::sleeping::{Device, Exchange, MAX_DATAGRAM, Memory, Report, Status};
 use agent_tests::http::text;
-use serde_json::json;
 
 use super::*;
 
 #[test]
 fn reports_of_sleeping_devices() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free()?, &json!({"lictor": {"devices": {"address": "127.0.0.1", "port": 8304}}}))?;
-        agent_tests::devices::lictor(&agent, &["device", "add", "door"])?;
+        let agent = server(json!({"lictor": {"devices": {"address": "127.0.0.1", "port": 8304}}}))?;
+        agent.cli().run("device add door")?;
         survived(&agent, send_reports(&agent))
     })
 }
@@ -45,18 +44,14 @@ fn send_reports(agent: &Agent) -> Result<()> {
 #[test]
 fn handshakes_of_the_channel() -> Result<()> {
     isolated(|| {
-        let mut cluster =
-            agent_tests::cluster::Cluster::secure().settings(json!({"lictor": {"board_port": 8304}})).start()?;
+        let cluster = Cluster::secure().settings(json!({"lictor": {"board_port": 8304}})).start()?;
         // This creates the role.
         cluster.provision("pump", &[])?;
         let token = cluster.request("PUT", "/v1/acl/token", r#"{"Roles": [{"Name": "lictor-board"}]}"#)?;
         let (keys, mut hello) = (Keys::of(text(&token, "SecretID")), [0; HELLO]);
         Initiator::new(&keys, "dc1", [7; 32]).ok_or("no handshake")?.write_hello(&keys, &mut hello);
         let ports = [8304, cluster.network.ports.server].map(|port| SocketAddr::new(cluster.network.address(1), port));
-        let result = ports.into_iter().try_for_each(|port| send_hellos(port, &hello));
-        let answer = cluster.get("/v1/agent/members");
-        no_panic(&cluster.servers[0].log())?;
-        answer.and(result)
+        survived(cluster.server(), ports.into_iter().try_for_each(|port| send_hellos(port, &hello)))
     })
 }
 

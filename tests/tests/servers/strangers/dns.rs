@@ -3,7 +3,6 @@
 use std::net::UdpSocket;
 
 use agent_tests::dns::{RecordType, question};
-use serde_json::json;
 
 use super::*;
 
@@ -98,7 +97,7 @@ fn socket(to: SocketAddr) -> Result<UdpSocket> {
 #[test]
 fn queries() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free()?, &json!({"services": [{"name": "web", "tags": ["v1"], "port": 80}]}))?;
+        let agent = server(json!({"services": [{"name": "web", "tags": ["v1"], "port": 80}]}))?;
         survived(&agent, send_queries(agent.dns()))
     })
 }
@@ -161,8 +160,8 @@ fn replies_of_recursors() -> Result<()> {
         let by_udp = UdpSocket::bind(by_tcp.address)?;
         by_udp.set_read_timeout(Some(TIMEOUT))?;
         let settings = json!({"recursors": [by_tcp.address], "services": [{"name": "db", "address": "db.example"}]});
-        let agent = server(Network::free()?, &settings)?;
-        wait::until("the service", TIMEOUT, || agent.shows_service(&agent.name, "db"))?;
+        let agent = server(settings)?;
+        agent.node(&agent.name).wait_for_service("db")?;
         survived(&agent, ask_recursor(agent.dns(), &by_udp, &by_tcp))
     })
 }

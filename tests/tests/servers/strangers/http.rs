@@ -2,7 +2,6 @@
 
 use agent_tests::issuer::{Issuer, Signer};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use serde_json::json;
 
 use super::*;
 
@@ -49,7 +48,7 @@ fn request(method: &str, path: &[u8], body: &[u8], is_chunked: bool) -> Vec<u8> 
 #[test]
 fn requests() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free()?, &json!({"ui": true}))?;
+        let agent = server(json!({"ui": true}))?;
         survived(&agent, send_requests(agent.http.address()))
     })
 }
@@ -88,8 +87,7 @@ pub fn read_head(mut stream: &TcpStream) -> Result<()> {
 #[test]
 fn logins_and_the_keys_of_identity_providers() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free()?, &json!({"acl": {"enabled": true, "tokens": {"master": "root"}}}))?;
-        wait::until("the token", TIMEOUT, || agent.http.get("/v1/acl/token/self?token=root"))?;
+        let agent = server(json!({"acl": {"enabled": true, "tokens": {"master": "root"}}}))?;
         survived(&agent, log_in(&agent))
     })
 }
@@ -106,7 +104,7 @@ fn log_in(agent: &Agent) -> Result<()> {
     let set_method = |name: &str, url: String| {
         let config = json!({"JWKSURL": url, "JWTSupportedAlgs": ["ES256"], "ClaimMappings": {"name": "name"}});
         let method = json!({"Name": name, "Type": "jwt", "Config": config});
-        agent.http.try_put("/v1/acl/auth-method?token=root", &method.to_string())
+        agent.api().try_put("/v1/acl/auth-method", &method.to_string())
     };
     let token = signer.sign(json!({"name": "web"}))?;
     let log_in = |method: &str, token: &str| -> Result<String> {

@@ -1,7 +1,5 @@
 //! Frames of HTTP/2 (RFC 9113) for gRPC, and subscriptions on the RPC port.
 
-use serde_json::json;
-
 use super::*;
 
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -85,8 +83,8 @@ pub fn damaged(damage: &mut Damage, frames: &[Frame]) -> Vec<u8> {
 #[test]
 fn subscriptions() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free()?, &json!({}))?;
-        survived(&agent, subscribe(rpc::port(&agent)))
+        let agent = server(json!({}))?;
+        survived(&agent, subscribe(agent.rpc()))
     })
 }
 

@@ -4,7 +4,6 @@ use std::{fs, net::UdpSocket};
 
 use agent_embedded::mdns::{Announcement, QUESTION};
 use agent_tests::http::text;
-use serde_json::json;
 
 use super::{
     dns::{A, PTR, RESPONSE, Record, SRV, TXT, damaged, host_records, message, name, record},

@@ -5,7 +5,6 @@ use std::{fs, net::TcpListener};
 use agent_tests::{http::list, peers::root};
 use bytes::BytesMut;
 use rumqttc::{ConnAck, ConnectReturnCode, Packet, Publish, QoS, SubAck, SubscribeReasonCode};
-use serde_json::json;
 
 use super::*;
 
@@ -99,7 +98,7 @@ fn packets_and_messages() -> Result<()> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
         let devices = json!({"port": -1, "mqtt": format!("mqtt://{}", listener.local_addr()?)});
-        let agent = server(Network::free()?, &json!({"lictor": {"devices": devices}}))?;
+        let agent = server(json!({"lictor": {"devices": devices}}))?;
         survived(&agent, serve(&agent, &listener))
     })
 }

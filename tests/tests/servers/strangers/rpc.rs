@@ -1,14 +1,10 @@
 //! The RPC port without TLS, and the gossip port between datacenters.
 
-use std::fs;
-
 use agent_core::wire::msgpack::Reader;
 use agent_tests::{
-    hostile::{Attacker, Victim},
-    http::{list, text},
-    peers::root,
+    hostile::{Attacker, Victim, captured, unhex},
+    http::text,
 };
-use serde_json::json;
 
 use super::*;
 
@@ -17,25 +13,16 @@ const RAFT: u8 = 1;
 const YAMUX: u8 = 4;
 const SNAPSHOT: u8 = 5;
 
-pub fn port(agent: &Agent) -> SocketAddr {
-    SocketAddr::new(agent.gossip().ip(), agent.network.ports.server)
-}
-
 /// The calls that were captured from Consul, without those that wait or change who the servers are.
 fn calls() -> Result<Vec<Vec<u8>>> {
-    let mut files = Vec::from_iter(fs::read_dir(root().join("agent-core/vectors/rpc"))?.flatten().map(|it| it.path()));
-    files.sort();
     let mut calls = Vec::new();
-    for file in files {
-        for call in list(&serde_json::from_slice(&fs::read(file)?)?) {
-            let hex = text(call, "request_hex");
-            let waits = call["request_decoded"]["args"]["MinQueryIndex"].as_u64().is_some_and(|index| index > 0);
-            if hex.is_empty() || waits || text(call, "method").starts_with("Operator.RaftRemove") {
-                continue;
-            }
-            let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
-            calls.push(bytes.collect::<std::result::Result<_, _>>()?);
+    for call in captured("rpc")? {
+        let hex = text(&call, "request_hex");
+        let waits = call["request_decoded"]["args"]["MinQueryIndex"].as_u64().is_some_and(|index| index > 0);
+        if hex.is_empty() || waits || text(&call, "method").starts_with("Operator.RaftRemove") {
+            continue;
         }
+        calls.push(unhex(hex)?);
     }
     Ok(calls)
 }
@@ -52,13 +39,13 @@ fn calls_streams_and_snapshots() -> Result<()> {
     isolated(|| {
         // A damaged call may become a blocking query.
         let settings = json!({"connect": {"enabled": true}, "max_query_time": "10ms"});
-        let agent = server(Network::free()?, &settings)?;
+        let agent = server(settings)?;
         survived(&agent, send_calls(&agent))
     })
 }
 
 fn send_calls(agent: &Agent) -> Result<()> {
-    let (port, calls) = (port(agent), calls()?);
+    let (port, calls) = (agent.rpc(), calls()?);
     let (mut damage, mut reactions) = (Damage::new(), BTreeSet::new());
     for _ in 0..count(1500) {
         let call = damage.pick(&calls).clone();
@@ -97,8 +84,8 @@ fn send_calls(agent: &Agent) -> Result<()> {
 #[test]
 fn gossip_between_datacenters() -> Result<()> {
     isolated(|| {
-        let agent = server(Network::free()?, &json!({}))?;
-        let door = SocketAddr::new(agent.gossip().ip(), agent.network.ports.serf_wan);
+        let agent = server(json!({}))?;
+        let door = SocketAddr::new(agent.address(), agent.network.ports.serf_wan);
         let victim = Victim { name: format!("{}.dc1", agent.name), door, key: None, burst: 64, datacenter: "dc9" };
         // After each burst, it waits for the answer to a ping.
         let attack = Attacker::new(Damage::new().below(256) as u8, door.ip(), "dc9")?.attack(&victim, count(1000));

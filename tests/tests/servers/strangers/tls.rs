@@ -1,8 +1,7 @@
 //! Handshakes and client certificates on every port with TLS: RPC, HTTPS, and that of a sidecar proxy.
 
-use std::process::Command;
-
 use agent_tests::{
+    cli::Cli,
     http::text,
     mesh::{Plan, Proxy, Service},
 };
@@ -14,7 +13,6 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
-use serde_json::json;
 use tempfile::TempDir;
 
 use super::*;
@@ -40,10 +38,9 @@ pub struct Files(TempDir);
 impl Files {
     pub fn create() -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        for args in [&["tls", "ca", "create"][..], &["tls", "cert", "create", "-server"]] {
-            let output = Command::new(Program::Lictor.program()?).args(args).current_dir(&folder).output()?;
-            wait::check(output.status.success(), || format!("{output:?}"))?;
-        }
+        let cli = Cli::new(&Program::Lictor.program()?, folder.path());
+        cli.run("tls ca create")?;
+        cli.run("tls cert create -server")?;
         Ok(Files(folder))
     }
 
@@ -140,21 +137,20 @@ impl ServerCertVerifier for Anybody {
 #[test]
 fn handshakes_and_client_certificates() -> Result<()> {
     isolated(|| {
-        let (files, network) = (Files::create()?, Network::free()?);
+        let files = Files::create()?;
         let mut settings = files.settings();
-        let ports = network.ports;
         settings["verify_incoming"] = true.into();
         settings["verify_outgoing"] = true.into();
         settings["connect"] = json!({"enabled": true});
         settings["auto_encrypt"] = json!({"allow_tls": true});
-        settings["ports"] = json!({"http": ports.http, "https": 8501, "server": ports.server});
-        let agent = server(network, &settings)?;
+        settings["ports"] = json!({"https": 8501});
+        let agent = server(settings)?;
         survived(&agent, visit_ports(&agent, &files))
     })
 }
 
 fn visit_ports(agent: &Agent, files: &Files) -> Result<()> {
-    let (rpc, https) = (rpc::port(agent), SocketAddr::new(agent.gossip().ip(), 8501));
+    let (rpc, https) = (agent.rpc(), SocketAddr::new(agent.address(), 8501));
     let identity = files.identity()?;
     // On the RPC port, 3 announces TLS, and 7 TLS without a client certificate.
     for (port, first) in [(https, &[][..]), (rpc, &[3]), (rpc, &[]), (rpc, &[7])] {
