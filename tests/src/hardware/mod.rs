@@ -1,13 +1,17 @@
 //! `cargo xtask hardware-test`: nine steps with one board, in a secure cluster whose keys are thrown away. The tests `esp32`,
-//! `hardware` and `nucleo` run them on an emulated ESP32-C3, Pico W and Nucleo.
+//! `hardware` and `nucleo` run them on an emulated ESP32-C3, Pico W and Nucleo. [`ota`] has what other tests of
+//! such boards share.
 
+mod emulated;
 mod monitor;
+pub mod ota;
 mod real;
 mod report;
 mod steps;
 
 use std::{path::Path, time::Instant};
 
+pub use emulated::{Emulated, PICO_PIN};
 pub use real::RealBoard;
 pub use report::{Outcome, Report};
 

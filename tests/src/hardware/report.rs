@@ -49,6 +49,11 @@ impl Report {
         self.steps.iter().any(|(_, outcome, _)| matches!(outcome, Outcome::Failed { .. }))
     }
 
+    /// How many steps have passed.
+    pub fn passed(&self) -> usize {
+        self.steps.iter().filter(|(_, outcome, _)| matches!(outcome, Outcome::Passed(_))).count()
+    }
+
     /// Adds the next step, and returns its line.
     pub(super) fn add(&mut self, title: &'static str, outcome: Outcome, time: Duration) -> String {
         self.steps.push((title, outcome, time));
@@ -100,7 +105,7 @@ impl fmt::Display for Report {
                 )?;
             }
         }
-        let passed = self.steps.iter().filter(|(_, outcome, _)| matches!(outcome, Outcome::Passed(_))).count();
+        let passed = self.passed();
         let total = self.steps.len();
         writeln!(
             f,

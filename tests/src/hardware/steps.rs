@@ -10,16 +10,16 @@ use agent_embedded::provision::Settings;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::json;
 
-use super::{Bench, Outcome};
+use super::{Bench, Outcome, ota::SERVICE};
 use crate::{
     Result,
-    cluster::Cluster,
-    cluster::Status,
+    cli::has,
+    cluster::{Cluster, Node, Status},
     dns::{self, RecordType},
     firmware,
     http::{list, text},
     process::Process,
-    releases::{Fault, Owner, spoil},
+    releases::{Fault, Owner},
     wait,
 };
 
@@ -110,24 +110,16 @@ impl<'a> Run<'a> {
             json!({"name": NODE, "wifi": wifi, "services": services}).to_string(),
         )?;
         fs::write(self.cluster.path("password"), password)?;
-        let (key, out) =
-            (format!("-update-key={}", BASE64_STANDARD.encode(self.owner.keys[0])), format!("-out={IMAGE}"));
+        let key = self.owner.key_flag();
+        let out = format!("-out={IMAGE}");
         let mut args = vec!["device", "provision", "-cluster=cluster", &key, &out];
         args.extend((!password.is_empty()).then_some("-wifi-password-file=password"));
         args.push("board.json");
         self.cluster.run(&args).map(drop)
     }
 
-    fn meta(&self, key: &str) -> Result<String> {
-        Ok(text(&self.cluster.get(&format!("/v1/catalog/node/{NODE}"))?["Node"]["Meta"], key).to_owned())
-    }
-
-    /// Waits for a value of the board's metadata.
-    fn says(&self, key: &str, value: &str) -> Result<()> {
-        wait::until(&format!("the board's {key} to be {value:?}"), TIMEOUT, || {
-            let now = self.meta(key)?;
-            wait::check(now == value, || format!("it is {now:?}"))
-        })
+    fn node(&self) -> Node<'a> {
+        self.cluster.node(NODE).within(TIMEOUT)
     }
 
     /// Waits until the board is a member whose checks pass, and its own one has the text `reset`. Returns their outputs.
@@ -148,23 +140,19 @@ impl<'a> Run<'a> {
 
     fn is_in_dns(&self, is_found: bool) -> Result<()> {
         wait::until(if is_found { "an answer of DNS" } else { "the service to vanish from DNS" }, TIMEOUT, || {
-            let answer = dns::ask(self.cluster.servers[0].dns(), "thermo.service.consul", RecordType::A)?;
+            let answer = dns::ask(self.cluster.server().dns(), SERVICE, RecordType::A)?;
             wait::check(answer.records.is_empty() != is_found, || format!("{answer:?}"))
         })
     }
 
     fn spawn(&self, args: &[&str]) -> Result<Process> {
-        let mut command = self.cluster.command(args);
-        command.env("CONSUL_HTTP_TOKEN", &self.cluster.token);
         let log = tempfile::NamedTempFile::new_in(self.cluster.path(""))?.keep()?.1;
-        Process::start(args[1], command, &log)
+        Process::start(args[1], self.cluster.manager().command(args), &log)
     }
 
     /// Signs a release, and begins to send it.
     fn send(&self, number: u32, fault: Fault) -> Result<Process> {
-        let folder = self.owner.path(&number.to_string());
-        spoil(self.firmware, fault, &folder)?;
-        let file = self.owner.sign(self.bench.kind(), number, &folder)?;
+        let file = self.owner.sign_faulty(self.bench.kind(), fault, number)?;
         self.spawn(&["device", "update", "-watch=10s", &file.display().to_string()])
     }
 }
@@ -182,11 +170,11 @@ fn write(run: &mut Run<'_>) -> Result<Outcome> {
 
 fn join(run: &mut Run<'_>) -> Result<Outcome> {
     let start = Instant::now();
-    wait::until("the board to join", TIMEOUT, || run.cluster.sees(NODE, Status::Alive))?;
+    run.node().wait_for_status(Status::Alive)?;
     let member = start.elapsed().as_secs();
     let (outputs, passing) = (run.is_healthy("reset=")?, start.elapsed().as_secs());
     run.is_in_dns(true)?;
-    run.says("release", "0")?;
+    run.node().wait_for_meta(&[("release", "0")])?;
     let found = start.elapsed().as_secs();
     Ok(Outcome::Passed(format!(
         "member after {member} s, passing after {passing} s, in DNS after {found} s; {outputs}"
@@ -195,25 +183,25 @@ fn join(run: &mut Run<'_>) -> Result<Outcome> {
 
 fn panic(run: &mut Run<'_>) -> Result<Outcome> {
     // espflash may have reset the chip by its watchdog.
-    let before = run.meta("crashes")?.parse::<u8>().unwrap_or(0);
-    run.cluster.manage(&["event", "-name=test-panic"])?;
-    run.says("crashes", &(before + 1).to_string())?;
+    let before = run.node().meta("crashes")?.parse::<u8>().unwrap_or(0);
+    run.cluster.manage("event -name=test-panic")?;
+    run.node().wait_for_meta(&[("crashes", &(before + 1).to_string())])?;
     // The w5500-evb-pico does not keep the place of a panic.
     run.is_healthy("reset=panic faults.rs:").map(Outcome::Passed)
 }
 
 fn hang(run: &mut Run<'_>) -> Result<Outcome> {
-    run.cluster.manage(&["event", "-name=test-hang"])?;
-    run.says("reset", "watchdog")?;
+    run.cluster.manage("event -name=test-hang")?;
+    run.node().wait_for_meta(&[("reset", "watchdog")])?;
     run.is_healthy("reset=watchdog").map(Outcome::Passed)
 }
 
 fn update(run: &mut Run<'_>) -> Result<Outcome> {
     let command = run.send(1, Fault::None)?;
-    run.says("update", "1 loading")?;
+    run.node().wait_for_meta(&[("update", "1 loading")])?;
     let (start, mut was_lost) = (Instant::now(), false);
     wait::until("the trial", TIMEOUT, || {
-        let is_loading = run.meta("update")? == "1 loading";
+        let is_loading = run.node().meta("update")? == "1 loading";
         // It is silent during the restart that follows, but not for long enough to fail.
         was_lost |= is_loading && run.cluster.sees(NODE, Status::Failed).is_ok();
         wait::check(!is_loading, || "it still downloads".to_owned())
@@ -225,19 +213,18 @@ fn update(run: &mut Run<'_>) -> Result<Outcome> {
 }
 
 fn roll_back(run: &mut Run<'_>) -> Result<Outcome> {
-    let output = ends(run.send(2, Fault::Panics)?, false)?;
-    wait::check(output.contains("It has release 1 again"), || output.clone())?;
-    run.says("update", "2 returned")?;
+    has(&ends(run.send(2, Fault::Panics)?, false)?, "It has release 1 again")?;
+    run.node().wait_for_meta(&[("update", "2 returned")])?;
     run.is_healthy("reset=").map(Outcome::Passed)
 }
 
 fn cut_power(run: &mut Run<'_>) -> Result<Outcome> {
     run.bench.prepare_power_cut()?;
     let command = run.send(3, Fault::None)?;
-    run.says("update", "3 loading")?;
+    run.node().wait_for_meta(&[("update", "3 loading")])?;
     run.bench.cut_power()?;
     let cause = wait::until("the old release to start after the power cut", TIMEOUT, || {
-        let (release, cause) = (run.meta("release")?, run.meta("reset")?);
+        let (release, cause) = (run.node().meta("release")?, run.node().meta("reset")?);
         let is_back = release == "1" && ["power-on", "brown-out"].contains(&cause.as_str());
         wait::check(is_back, || format!("it runs release {release} after the reset {cause}")).map(|()| cause)
     })?;
@@ -251,7 +238,7 @@ fn configure(run: &mut Run<'_>) -> Result<Outcome> {
     }
     run.is_healthy("reset=")?;
     run.provision(&["extra"])?;
-    let key = format!("-key={}", run.owner.key().display());
+    let key = run.owner.private_key_flag();
     ends(run.spawn(&["device", "configure", "-cluster=cluster", "-watch=10s", &key, IMAGE])?, true)?;
     run.cluster.shows_service(NODE, "extra")?;
     run.is_healthy("reset=").map(Outcome::Passed)

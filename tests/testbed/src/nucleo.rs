@@ -13,7 +13,7 @@ use std::{
 use agent_core::wire::crc;
 use rustix::io::{FdFlags, fcntl_setfd};
 
-use crate::{Result, board_log::Log, peers::root, wait};
+use crate::{Result, board_log::Log, peers::root, skip, wait};
 
 /// The board's directory below `boards/`.
 pub const NAME: &str = "nucleo-h743zi";
@@ -32,6 +32,13 @@ pub fn install() -> Result<PathBuf> {
         format!("Renode is not on the PATH: {}", String::from_utf8_lossy(&output.stderr).trim_end())
     })?;
     Ok(Path::new(String::from_utf8(output.stdout)?.trim_end()).join("renode"))
+}
+
+/// Like [`install`], but skips the test if that fails.
+pub fn install_or_skip() {
+    if let Err(why) = install() {
+        skip::test(&why.to_string());
+    }
 }
 
 /// A board on a cable of a [`Switch`](crate::ether::Switch). Dropping it ends its emulator.

@@ -7,14 +7,20 @@ use std::{
     os::fd::AsRawFd,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::Arc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use agent_core::wire::crc;
 use agent_embedded::provision::{MAX_IMAGE, MoreSettings, Settings};
 
-use crate::{Result, board_log::Log, firmware, npm, peers::root};
+use crate::{
+    Result,
+    board_log::Log,
+    cluster::{Node, Status},
+    firmware, npm,
+    peers::root,
+};
 
 /// The folder below `boards/` of the board with Ethernet.
 pub const NAME: &str = "w5500-evb-pico";
@@ -36,6 +42,22 @@ pub fn install() -> Result<()> {
         crate::skip::test("npm, which downloads the emulator of the RP2040, is not installed");
     }
     Ok(())
+}
+
+/// Like [`install`], and then waits until no other test has its turn. An emulated board can use a whole processor.
+pub fn take_turn() -> Result<MutexGuard<'static, ()>> {
+    static TURN: Mutex<()> = Mutex::new(());
+    install()?;
+    Ok(TURN.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
+/// Returns the image of these settings, with the public keys for updates.
+pub fn image(settings: &Settings<'_>, update_keys: &[[u8; 32]]) -> Result<Vec<u8>> {
+    let mut more = MoreSettings::default();
+    more.update_keys = update_keys;
+    let mut image = [0; MAX_IMAGE];
+    let len = settings.encode_with(&more, &mut image)?;
+    Ok(image[..len].to_vec())
 }
 
 /// A board on a cable of a [`Switch`](crate::ether::Switch). Dropping it ends its emulator.
@@ -64,117 +86,15 @@ enum Language {
 pub type Network = (&'static str, &'static str);
 
 impl Pico {
-    /// Starts a board whose MAC address ends with `number`. Without settings, it waits for them on its serial port.
-    ///
-    /// # Errors
-    /// When the emulator does not start, or the settings do not fit their page.
-    ///
-    /// # Panics
-    /// When the firmware cannot be built.
-    pub fn start(number: u8, cable: UdpSocket, settings: Option<&Settings<'_>>) -> Result<Self> {
-        Self::start_near(None, number, cable, settings)
+    /// Starts a W5500-EVB-Pico whose MAC address ends with `number`. If the `image` of its settings is empty, it waits for
+    /// them on its serial port.
+    pub fn start_with_image(firmware: &Path, number: u8, cable: UdpSocket, image: &[u8]) -> Result<Self> {
+        Self::start_in(Language::Rust, firmware, None, number, cable, &flash_with(image))
     }
 
-    /// The same with more settings.
-    ///
-    /// # Errors
-    /// When the emulator does not start, or the settings do not fit their page.
-    ///
-    /// # Panics
-    /// When the firmware cannot be built.
-    pub fn start_with(number: u8, cable: UdpSocket, settings: &Settings<'_>, more: &MoreSettings<'_>) -> Result<Self> {
-        Self::start_built(firmware::built(NAME, &[]), number, cable, settings, more)
-    }
-
-    /// The same with firmware that was built for it.
-    ///
-    /// # Errors
-    /// When the emulator does not start, or the settings do not fit their page.
-    pub fn start_built(
-        firmware: &'static Path,
-        number: u8,
-        cable: UdpSocket,
-        settings: &Settings<'_>,
-        more: &MoreSettings<'_>,
-    ) -> Result<Self> {
-        Self::start_from(firmware, None, number, cable, &page(Some(settings), more)?)
-    }
-
-    /// The same with an image of `device provision`.
-    ///
-    /// # Errors
-    /// When the emulator does not start.
-    pub fn start_with_image(firmware: &'static Path, number: u8, cable: UdpSocket, image: &[u8]) -> Result<Self> {
-        Self::start_from(firmware, None, number, cable, &flash_with(image))
-    }
-
-    /// The same for a Pico W, if there is a Wi-Fi network. `cable` then leads to that network's access point.
-    ///
-    /// # Errors
-    /// When the emulator does not start, or the settings do not fit their page.
-    ///
-    /// # Panics
-    /// When the firmware cannot be built.
-    pub fn start_near(
-        wifi: Option<Network>,
-        number: u8,
-        cable: UdpSocket,
-        settings: Option<&Settings<'_>>,
-    ) -> Result<Self> {
-        let firmware = firmware::built(if wifi.is_some() { WIFI_NAME } else { NAME }, &[]);
-        Self::start_from(firmware, wifi, number, cable, &page(settings, &MoreSettings::default())?)
-    }
-
-    /// The same for a Pico W with more settings.
-    ///
-    /// # Errors
-    /// When the emulator does not start, or the settings do not fit their page.
-    ///
-    /// # Panics
-    /// When the firmware cannot be built.
-    pub fn start_near_with(
-        wifi: Network,
-        number: u8,
-        cable: UdpSocket,
-        settings: &Settings<'_>,
-        more: &MoreSettings<'_>,
-    ) -> Result<Self> {
-        Self::start_from(firmware::built(WIFI_NAME, &[]), Some(wifi), number, cable, &page(Some(settings), more)?)
-    }
-
-    /// The same for a Pico W with an image of `device provision`.
-    ///
-    /// # Errors
-    /// When the emulator does not start.
-    ///
-    /// # Panics
-    /// When the firmware cannot be built.
-    pub fn start_provisioned(wifi: Network, number: u8, cable: UdpSocket, image: &[u8]) -> Result<Self> {
-        Self::start_on_wifi(firmware::built(WIFI_NAME, &[]), wifi, number, cable, image)
-    }
-
-    /// The same with firmware that was built for it.
-    ///
-    /// # Errors
-    /// When the emulator does not start.
-    pub fn start_on_wifi(
-        firmware: &'static Path,
-        wifi: Network,
-        number: u8,
-        cable: UdpSocket,
-        image: &[u8],
-    ) -> Result<Self> {
-        Self::start_from(firmware, Some(wifi), number, cable, &flash_with(image))
-    }
-
-    fn start_from(
-        firmware: &'static Path,
-        wifi: Option<Network>,
-        number: u8,
-        cable: UdpSocket,
-        flash: &[u8],
-    ) -> Result<Self> {
-        Self::start_in(Language::Rust, firmware, wifi, number, cable, flash)
+    /// The same for a Pico W. `cable` leads to the access point of `wifi`.
+    pub fn start_on_wifi(firmware: &Path, wifi: Network, number: u8, cable: UdpSocket, image: &[u8]) -> Result<Self> {
+        Self::start_in(Language::Rust, firmware, Some(wifi), number, cable, &flash_with(image))
     }
 
     /// Starts a W5500-EVB-Pico with a project of the Pico SDK, which the file `uf2` has put into its flash. `firmware` only gives
@@ -234,6 +154,13 @@ impl Pico {
         self.emulator =
             run(self.language, &self.firmware, self.wifi, self.number, &self.cable, &self.folder, &self.log)?;
         Ok(())
+    }
+
+    /// Switches it off until the cluster sees its `node` as failed, and then on again.
+    pub fn power_off_until_failed(&mut self, node: Node<'_>) -> Result<()> {
+        self.power_off()?;
+        node.wait_for_status(Status::Failed)?;
+        self.power_on()
     }
 
     /// Unplugs the network cable or plugs it in again. The Ethernet chip notices it.
@@ -316,13 +243,6 @@ impl Drop for Pico {
 }
 
 /// The end of the flash, which firmware writes to.
-fn page(settings: Option<&Settings<'_>>, more: &MoreSettings<'_>) -> Result<Vec<u8>> {
-    let mut image = [0; MAX_IMAGE];
-    let len =
-        settings.map_or(Ok(0), |settings| settings.encode_with(more, &mut image)).map_err(|error| error.as_str())?;
-    Ok(flash_with(&image[..len]))
-}
-
 fn flash_with(image: &[u8]) -> Vec<u8> {
     let mut flash = vec![0xff; KEEP + SETTINGS];
     flash[KEEP..][..image.len()].copy_from_slice(image);
@@ -400,7 +320,7 @@ fn run(
 /// When the firmware cannot be built.
 pub fn answer_times(settings: &Settings<'_>, count: u32) -> Result<Vec<Option<Duration>>> {
     let flash = tempfile::NamedTempFile::new()?;
-    std::fs::write(&flash, page(Some(settings), &MoreSettings::default())?)?;
+    std::fs::write(&flash, flash_with(&image(settings, &[])?))?;
     let output = script("frames.mjs", firmware::built(NAME, &[]))
         .arg(flash.path())
         .arg(count.to_string())

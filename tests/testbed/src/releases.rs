@@ -8,7 +8,7 @@ use std::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use tempfile::TempDir;
 
-use crate::{Result, firmware, pico, subject::Program, wait};
+use crate::{Result, cli::output, firmware, pico, subject::Program};
 
 /// What `boards/shared/src/faults.rs` looks at: this text, and then a byte for the fault.
 const FAULT: &[u8] = b"lictor's fault:";
@@ -107,32 +107,39 @@ impl Owner {
         format!("-update-key={}", BASE64_STANDARD.encode(self.keys[0]))
     }
 
+    /// The flag with which commands find the private key.
+    pub fn private_key_flag(&self) -> String {
+        format!("-key={}", self.key().display())
+    }
+
     /// The path of a file in the owner's folder.
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
     /// Signs the [`faulty_firmware`] with a fault, and returns the path of the release.
-    ///
-    /// # Errors
-    /// When the program fails.
     pub fn sign_with(&self, fault: Fault, number: u32) -> Result<PathBuf> {
+        self.sign_faulty(pico::NAME, fault, number)
+    }
+
+    /// The same for any `board`.
+    pub fn sign_faulty(&self, board: &'static str, fault: Fault, number: u32) -> Result<PathBuf> {
         let folder = self.path(&number.to_string());
-        write_firmware(fault, &folder)?;
-        self.sign(pico::NAME, number, &folder)
+        spoil(firmware::built(board, &["--faulty"]), fault, &folder)?;
+        self.sign(board, number, &folder)
+    }
+
+    /// Signs the default firmware of `board`, and returns the path of the release.
+    pub fn sign_default(&self, board: &'static str, number: u32) -> Result<PathBuf> {
+        self.sign(board, number, firmware::built(board, &[]).parent().ok_or("it is in a folder")?)
     }
 
     /// Signs the firmware in `folder` with `lictor device sign`, and returns the path of the release.
-    ///
-    /// # Errors
-    /// When the program fails.
     pub fn sign(&self, board: &str, number: u32, folder: &Path) -> Result<PathBuf> {
         let release = self.path(&format!("{number}.update"));
         let mut sign = Command::new(Program::Lictor.program()?);
         sign.args(["device", "sign"]).args([format!("-board={board}"), format!("-release={number}")]);
-        sign.args([format!("-key={}", self.key().display()), format!("-out={}", release.display())]);
-        let output = sign.arg(folder).output()?;
-        wait::check(output.status.success(), || format!("{output:?}"))?;
+        output(sign.args([self.private_key_flag(), format!("-out={}", release.display())]).arg(folder))?;
         Ok(release)
     }
 }

@@ -1,71 +1,44 @@
 //! What users have from the first release with OTA updates still works: its boards take updates, and its firmware compiles with
 //! today's libraries. The sources come from git.
 
-use std::{fs, os::unix::fs::symlink, path::PathBuf, process::Command, time::Duration};
+use std::{fs, os::unix::fs::symlink, path::PathBuf, time::Duration};
 
-use agent_embedded::provision::{MoreSettings, Settings};
 use agent_tests::{
     Result,
-    cluster::{Agent, Role},
-    ether::Switch,
-    gateway::Gateway,
-    http::text,
+    cli::Outcome,
+    cluster::Cluster,
+    hardware::ota::{Site, patient_probes},
     peers::root,
-    pico::{self, Pico},
-    ports, released,
-    releases::{Fault, Owner},
-    scenario::{KEY, KEY_BYTES},
+    pico, released,
+    releases::Fault,
     subject::Program,
     wait,
 };
-use serde_json::json;
 
 const RELEASE: &str = "d5220004";
 
-fn update_old_board() -> Result<()> {
+#[test]
+fn its_boards_take_releases_of_today_and_go_back() -> Result<()> {
     pico::install()?;
     let old = released::firmware(&released::sources(RELEASE, RELEASE)?, pico::NAME)?;
-    let network = ports::Network::free()?;
-    let settings = json!({"encrypt": KEY, "gossip_lan": {"probe_interval": "3s", "probe_timeout": "2s"}});
-    let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &settings)?;
-    server.ready()?;
-    let (switch, owner, seed) = (Switch::new(3), Owner::new()?, server.gossip().to_string());
-    let _gateway = Gateway::new(&switch, &network)?;
-    let (mut settings, mut more) = (Settings { node_name: "old", ..Settings::default() }, MoreSettings::default());
-    settings.seeds.push(&seed).map_err(|_| "one of four")?;
-    settings.keys.push(&KEY_BYTES).map_err(|_| "one of four")?;
-    more.update_keys = &owner.keys;
-    let elf = Box::leak(old.join("default.elf").into_boxed_path());
-    let _board = Pico::start_built(elf, 5, switch.plug()?.1, &settings, &more)?;
+    let consul = Cluster::plain().program(Program::Consul).encrypted().settings(patient_probes());
+    let site = Site::start(consul.timeout(Duration::from_secs(120)), "old", &["temperature"])?;
+    let image = pico::image(&site.cluster.board_settings("old"), &site.owner.keys)?;
+    let _board = site.start_pico(&old.join("default.elf"), &image)?;
     let update = |file: PathBuf, is_good: bool, release: &str| {
-        wait::until("a healthy board", Duration::from_secs(120), || {
-            server.shows_check("old", "temperature", "passing")
-        })?;
-        let mut command = Command::new(Program::Lictor.program()?);
-        command.args([
-            "device",
-            "update",
-            "-watch=5s",
-            "-ignore=board",
-            &format!("-http-addr={}", server.http.address()),
-        ]);
-        let (status, node) = (command.arg(file).status()?, server.http.get("/v1/catalog/node/old")?);
-        wait::check((status.success(), text(&node["Node"]["Meta"], "release")) == (is_good, release), || {
-            node.to_string()
-        })
+        site.node().wait_for_check("temperature", "passing")?;
+        let outcome = Outcome::of(site.lictor()?.command("device update -watch=5s -ignore=board").arg(file))?;
+        let running = site.node().meta("release")?;
+        wait::check((outcome.code == 0) == is_good && running == release, || format!("{running}: {outcome:?}"))
     };
     // The old boot loader also obeys a rollback after a crash loop.
-    update(owner.sign_with(Fault::PanicsAfterTrial, 1)?, false, "0")?;
-    update(owner.sign_with(Fault::None, 2)?, true, "2")?;
-    update(owner.sign(pico::NAME, 3, &old)?, true, "3")
+    update(site.owner.sign_with(Fault::PanicsAfterTrial, 1)?, false, "0")?;
+    update(site.owner.sign_with(Fault::None, 2)?, true, "2")?;
+    update(site.owner.sign(pico::NAME, 3, &old)?, true, "3")
 }
 
 #[test]
-fn its_boards_take_releases_of_today_and_go_back() {
-    update_old_board().unwrap();
-}
-
-fn compile_old_firmware() -> Result<()> {
+fn its_firmware_compiles_unchanged() -> Result<()> {
     let old = released::sources(RELEASE, "with-new-libraries")?;
     for library in ["agent-core", "agent-embedded"] {
         if !old.join(library).is_symlink() {
@@ -83,9 +56,4 @@ fn compile_old_firmware() -> Result<()> {
     ["w5500-evb-pico", "pico-w", "lm3s6965evb", "nucleo-h743zi", "esp32-c3"]
         .into_iter()
         .try_for_each(|board| released::firmware(&old, board).map(drop))
-}
-
-#[test]
-fn its_firmware_compiles_unchanged() {
-    compile_old_firmware().unwrap();
 }

@@ -11,20 +11,17 @@ use std::{
 
 use agent_tests::{
     Result,
+    cli::{has, is_refused, output},
     cluster::Cluster,
-    ether::Switch,
-    gateway::Gateway,
-    http::{list, text},
+    hardware::ota::{Site, patient_probes},
     peers::root,
-    pico::{self, Pico},
-    releases::Owner,
-    skip, wait,
+    pico, skip, wait,
 };
-use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::json;
 use tempfile::TempDir;
 
 const PRODUCT: &str = "door-sensor";
+const BOARD: &str = "door-1";
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The source of `core` from Debian, with which its compiler builds for targets that rustup cannot install.
@@ -76,15 +73,15 @@ struct Project {
 impl Project {
     /// Does what `cargo generate` does with a template, and makes the `additions`.
     fn generate(template: &str, name: &str, target: &'static str, additions: &[(&str, &str)]) -> Result<Self> {
-        let sysroot = String::from_utf8(Command::new("rustc").args(["--print", "sysroot"]).output()?.stdout)?;
+        let sysroot = output(Command::new("rustc").args(["--print", "sysroot"]))?;
         let is_installed = Path::new(sysroot.trim()).join("lib/rustlib").join(target).exists();
         if !is_installed && !Path::new(DEBIAN_SOURCE).exists() {
             skip::test(&format!("the target is missing: rustup target add {target}"));
         }
         let (folder, template) = (tempfile::tempdir()?, root().join("agent-embedded/examples").join(template));
-        let files = Command::new("git").current_dir(&template).arg("ls-files").output()?.stdout;
+        let files = output(Command::new("git").current_dir(&template).arg("ls-files"))?;
         // A file `NAME.liquid` comes after `NAME`, and replaces it.
-        for file in String::from_utf8(files)?.lines() {
+        for file in files.lines() {
             let (mut text, path) =
                 (fs::read_to_string(template.join(file))?, folder.path().join(file.trim_end_matches(".liquid")));
             for (from, to) in [
@@ -136,94 +133,73 @@ impl Project {
 }
 
 /// Runs a command of `device` for the product, with the management token.
-fn device(cluster: &Cluster, line: &str) -> Result<String> {
-    let said = cluster.manage(&format!("device {line}").split(' ').collect::<Vec<_>>());
+fn device(site: &Site, line: &str) -> Result<String> {
+    let said = site.cluster.manage(&format!("device {line}"));
     println!("{line}: {said:?}");
     said
 }
 
-fn secure_cluster() -> Result<Cluster> {
-    pico::install()?;
-    // An emulated board may answer late if the machine is busy.
-    let gossip = json!({"gossip_lan": {"probe_interval": "3s", "probe_timeout": "2s"}});
-    let mut cluster = Cluster::secure().settings(gossip).before_acl_enable().start()?;
-    cluster.enable_acls().map(|_| cluster)
+/// Signs the programs of `product` in `folder`, into the file `release`.
+fn sign(site: &Site, product: &str, number: u32, folder: &Path) -> Result<String> {
+    let key = site.owner.private_key_flag();
+    device(site, &format!("sign {product} -release={number} {key} -out=release {}", folder.display()))
 }
 
-fn use_product() -> Result<()> {
+/// The site of a Pico with these checks.
+fn start_site(checks: &'static [&'static str]) -> Result<Site> {
+    pico::install()?;
+    Site::start(Cluster::secure().settings(patient_probes()).timeout(TIMEOUT), BOARD, checks)
+}
+
+#[test]
+fn a_product_on_an_rp2040_finds_a_service_and_rolls_back_a_bad_release() -> Result<()> {
     let project = Project::with_additions("rp2040", "thumbv6m-none-eabi")?;
     let built = project.build()?;
-    let (cluster, owner, switch) = (secure_cluster()?, Owner::new()?, Switch::new(3));
-    let _gateway = Gateway::new(&switch, &cluster.network)?;
-    let image = cluster
-        .provision("door-1", &["-service=door", &format!("-update-key={}", BASE64_STANDARD.encode(owner.keys[0]))])?;
-    let (product, folder) = (format!("-board={PRODUCT} -chip=rp2040"), built.display());
-    device(&cluster, &format!("flash {product} -settings=door-1.img -uf2=door.uf2 {folder}"))?;
-    let firmware = cluster.path("firmware");
+    let site = start_site(&["door", "battery"])?;
+    let image = site.provision(&["-service=door"])?;
+    let product = format!("-board={PRODUCT} -chip=rp2040");
+    device(&site, &format!("flash {product} -settings=door-1.img -uf2=door.uf2 {}", built.display()))?;
+    let firmware = site.cluster.path("firmware");
     fs::copy(built.join(PRODUCT), &firmware)?;
-    let _board = Pico::start_with_image(Box::leak(firmware.into_boxed_path()), 5, switch.plug()?.1, &image)?;
+    let _board = site.start_pico(&firmware, &image)?;
 
     for (gone, there, address) in [("pc-2", "pc-1", "10.1.1.1"), ("pc-1", "pc-2", "10.1.1.2")] {
-        cluster.request("PUT", "/v1/catalog/deregister", &json!({"Node": gone}).to_string())?;
+        site.cluster.put("/v1/catalog/deregister", &json!({"Node": gone}))?;
         // Only with a new status does a new output reach the catalog at once.
-        wait::until("the board to miss the broker", TIMEOUT, || cluster.shows_check("door-1", "broker", "critical"))?;
+        site.node().wait_for_check("broker", "critical")?;
         let node = json!({"Node": there, "Address": address, "Service": {"Service": "mqtt", "Port": 1883}});
-        cluster.request("PUT", "/v1/catalog/register", &node.to_string())?;
+        site.cluster.put("/v1/catalog/register", &node)?;
         wait::until("the board to find the broker", TIMEOUT, || {
-            let checks = cluster.get("/v1/health/node/door-1")?;
-            wait::check(list(&checks).iter().any(|it| text(it, "Output") == format!("{address}:1883")), || {
-                checks.to_string()
-            })
+            let check = site.node().check("broker")?;
+            wait::check(check["Output"] == format!("{address}:1883"), || check.to_string())
         })?;
     }
-    wait::until("the checks", TIMEOUT, || {
-        ["door", "battery"].iter().try_for_each(|id| cluster.shows_check("door-1", id, "passing"))
-    })?;
+    site.is_healthy()?;
 
-    let sign = |product: &str, number| {
-        device(
-            &cluster,
-            &format!("sign {product} -release={number} -key={} -out=release {folder}", owner.key().display()),
-        )
-    };
     // Cargo has built the same program under another name.
     for end in ["", "-second"] {
         fs::copy(built.join(format!("{PRODUCT}{end}")), built.join(format!("window{end}")))?;
     }
-    let error = sign("-board=window -chip=rp2040", 1).err().ok_or("another product was signed")?.to_string();
-    wait::check(error.contains("firmware of door-sensor, and not of window"), || error.clone())?;
-    sign(&product, 1)?;
-    device(&cluster, "update -watch=5s release")?;
+    is_refused(sign(&site, "-board=window -chip=rp2040", 1, &built), "firmware of door-sensor, and not of window")?;
+    sign(&site, &product, 1, &built)?;
+    device(&site, "update -watch=5s release")?;
 
     project.edit("Text| agent_core::checks::Health::Passing", "Text| agent_core::checks::Health::Critical")?;
     project.build()?;
-    sign(&product, 2)?;
-    let error = device(&cluster, "update -watch=20s release").err().ok_or("the bad release was kept")?.to_string();
-    wait::check(error.contains("its check battery is worse than before: critical. It has release 1 again"), || {
-        error.clone()
-    })
-}
-
-#[test]
-fn a_product_on_an_rp2040_finds_a_service_and_rolls_back_a_bad_release() {
-    use_product().unwrap();
+    sign(&site, &product, 2, &built)?;
+    let why = "its check battery is worse than before: critical. It has release 1 again";
+    is_refused(device(&site, "update -watch=20s release"), why)
 }
 
 /// It is only built, signed and prepared for flashing.
-fn build_for_esp32() -> Result<()> {
-    let built = Project::with_additions("esp32", "riscv32imc-unknown-none-elf")?.build()?;
-    let (cluster, owner) = (Cluster::secure().start()?, Owner::new()?);
-    cluster.provision("door-1", &["-service=door", "-wifi=barn"])?;
-    let (product, folder) = (format!("-board={PRODUCT} -chip=esp32c3"), built.display());
-    let commands = device(&cluster, &format!("flash {product} -settings=door-1.img -print {folder}"))?;
-    wait::check(commands.contains("0x3ff000 door-1.img") && commands.contains("--erase-parts otadata"), || {
-        commands.clone()
-    })?;
-    device(&cluster, &format!("sign {product} -release=1 -key={} -out=release {folder}", owner.key().display()))
-        .map(drop)
-}
-
 #[test]
-fn a_product_on_an_esp32_is_built_and_signed() {
-    build_for_esp32().unwrap();
+fn a_product_on_an_esp32_is_built_and_signed() -> Result<()> {
+    let built = Project::with_additions("esp32", "riscv32imc-unknown-none-elf")?.build()?;
+    let site = Site::start(Cluster::secure(), BOARD, &[])?;
+    site.cluster.provision(BOARD, &["-service=door", "-wifi=barn"])?;
+    let product = format!("-board={PRODUCT} -chip=esp32c3");
+    let commands = device(&site, &format!("flash {product} -settings=door-1.img -print {}", built.display()))?;
+    has(&commands, "0x3ff000 door-1.img")?;
+    has(&commands, "--erase-parts otadata")?;
+    sign(&site, &product, 1, &built).map(drop)
 }

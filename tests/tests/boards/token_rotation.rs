@@ -9,110 +9,82 @@ use std::{
 use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
+    cli::{has, is_refused, output},
     cluster::Cluster,
-    ether::Switch,
-    gateway::Gateway,
-    http::text,
-    pico::{self, Pico},
-    releases::Owner,
-    wait,
+    firmware,
+    hardware::ota::Site,
+    pico, wait,
 };
-use base64::{Engine as _, prelude::BASE64_STANDARD};
 
 const NAME: &str = "pump";
 /// For everything that a board does at a tenth of its speed, while the machine may also be compiling.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-struct Site {
-    cluster: Cluster,
-    owner: Owner,
+fn configure(site: &Site, watch: &str) -> Command {
+    let key = site.owner.private_key_flag();
+    site.cluster.command(&["device", "configure", "-cluster=cluster", &key, watch, &format!("{NAME}.img")])
 }
 
-impl Site {
-    fn provision(&self, flags: &[&str]) -> Result<Vec<u8>> {
-        let key = format!("-update-key={}", BASE64_STANDARD.encode(self.owner.keys[0]));
-        self.cluster.provision(NAME, &[&["-remote", "-heartbeat=10s", &key], flags].concat())
-    }
+/// Runs the command until it prints `words`, and then kills it.
+fn configure_until(site: &Site, watch: &str, words: &str, then: impl FnOnce() -> Result<()>) -> Result<()> {
+    let mut child = configure(site, watch).stdout(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(child.stdout.take().ok_or("no output")?).lines().map_while(|line| line.ok());
+    let has_said = lines.by_ref().inspect(|line| println!("{line}")).any(|line| line.contains(words));
+    let done = wait::check(has_said, || format!("the command has ended before {words:?}")).and_then(|()| then());
+    child.kill()?;
+    child.wait()?;
+    done
+}
 
-    fn configure(&self, watch: &str) -> Result<Command> {
-        let (key, image) = (format!("-key={}", self.owner.key().display()), format!("{NAME}.img"));
-        Ok(self.cluster.command(&["device", "configure", "-cluster=cluster", &key, watch, &image]))
-    }
-
-    /// Runs the command until it prints `words`, and then kills it.
-    fn configure_until(&self, watch: &str, words: &str, then: impl FnOnce() -> Result<()>) -> Result<()> {
-        let mut child = self.configure(watch)?.stdout(Stdio::piped()).spawn()?;
-        let mut lines = BufReader::new(child.stdout.take().ok_or("no output")?).lines().map_while(|line| line.ok());
-        let has_said = lines.by_ref().inspect(|line| println!("{line}")).any(|line| line.contains(words));
-        let done = wait::check(has_said, || format!("the command has ended before {words:?}")).and_then(|()| then());
-        child.kill()?;
-        child.wait()?;
-        done
-    }
-
-    /// Waits for a value of the board's metadata.
-    fn says(&self, key: &str, is_it: impl Fn(&str) -> bool) -> Result<()> {
-        wait::until(key, TIMEOUT, || {
-            let node = self.cluster.get(&format!("/v1/catalog/node/{NAME}"))?;
-            wait::check(is_it(text(&node["Node"]["Meta"], key)), || node["Node"].to_string())?;
-            self.cluster.shows_check(NAME, "temperature", "passing")
-        })
-    }
-
-    fn valid(&self, images: [&[u8]; 2]) -> [bool; 2] {
-        images.map(|image| {
-            let token = Settings::decode(image).unwrap().token;
-            self.cluster.servers[0].http.with_token(token).request("GET", "/v1/acl/token/self", "").is_ok()
-        })
-    }
+fn has_ended_its_trial(site: &Site) -> Result<()> {
+    wait::until("the end of the trial", TIMEOUT, || {
+        wait::check(site.node().meta("update")? != "settings trial", || "it goes on".into())?;
+        site.cluster.shows_check(NAME, "temperature", "passing")
+    })
 }
 
 #[test]
 fn both_tokens_hold_until_the_board_has_confirmed_the_new_one() -> Result<()> {
     pico::install()?;
-    let site = Site { cluster: Cluster::secure().start()?, owner: Owner::new()? };
-    let switch = Switch::new(3);
-    let _gateway = Gateway::new(&switch, &site.cluster.network)?;
-    let old = site.provision(&[])?;
-    let firmware = agent_tests::firmware::built(pico::NAME, &[]);
-    let mut board = Pico::start_with_image(firmware, 5, switch.plug()?.1, &old)?;
-    site.says("release", |release| release == "0")?;
-    let new = site.provision(&["-rotate"])?;
+    let site = Site::start(Cluster::secure().timeout(TIMEOUT), NAME, &["temperature"])?;
+    let provision = |flags: &[&str]| site.provision(&[&["-remote", "-heartbeat=10s"], flags].concat());
+    let is_valid = |image: &[u8]| {
+        let token = Settings::decode(image).unwrap().token;
+        site.cluster.server().http.with_token(token).get("/v1/acl/token/self").is_ok()
+    };
+    let old = provision(&[])?;
+    let mut board = site.start_pico(firmware::built(pico::NAME, &[]), &old)?;
+    site.is_healthy_with(&[("release", "0")])?;
+    let new = provision(&["-rotate"])?;
 
     // The power fails during the trial, and the command dies.
-    site.configure_until("-watch=5m", "trying", || {
-        site.says("update", |update| update == "settings trial")?;
+    configure_until(&site, "-watch=5m", "trying", || {
+        site.is_healthy_with(&[("update", "settings trial")])?;
         board.power_off()
     })?;
     board.power_on()?;
-    site.says("update", |update| update != "settings trial")?;
-    assert_eq!(site.valid([&old, &new]), [true, true]);
+    has_ended_its_trial(&site)?;
+    assert_eq!([is_valid(&old), is_valid(&new)], [true, true]);
 
     // The command dies after its confirmation, before it knows that the board has obeyed.
-    assert_eq!(site.provision(&["-rotate"])?, new);
-    site.configure_until("-watch=5s", "keeps it", || Ok(()))?;
-    site.says("update", |update| update != "settings trial")?;
-    assert_eq!(site.valid([&old, &new]), [true, true]);
+    assert_eq!(provision(&["-rotate"])?, new);
+    configure_until(&site, "-watch=5s", "keeps it", || Ok(()))?;
+    has_ended_its_trial(&site)?;
+    assert_eq!([is_valid(&old), is_valid(&new)], [true, true]);
 
-    let output = site.configure("-watch=5s")?.output()?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{output:?}");
-    assert!(said.contains("trying its other token"), "{said}");
-    assert_eq!(site.valid([&old, &new]), [false, true]);
+    has(&output(&mut configure(&site, "-watch=5s"))?, "trying its other token")?;
+    assert_eq!([is_valid(&old), is_valid(&new)], [false, true]);
     board.power_off()?;
     board.power_on()?;
-    site.says("reset", |reset| reset == "power-on")?;
+    site.is_healthy_with(&[("reset", "power-on")])?;
 
-    let other_key = site.owner.key().with_file_name("other.key");
-    std::fs::write(&other_key, "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")?;
-    let refusal = site.cluster.run(&["device", "rotate", NAME, &format!("-key={}", other_key.display())]).unwrap_err();
-    assert!(refusal.to_string().contains("is not a private key of"), "{refusal}");
+    std::fs::write(site.cluster.path("other.key"), "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")?;
+    is_refused(site.cluster.run(&["device", "rotate", NAME, "-key=other.key"]), "is not a private key of")?;
 
     // One command does the same, and another changes a single setting.
-    let key = format!("-key={}", site.owner.key().display());
+    let key = site.owner.private_key_flag();
     site.cluster.run(&["device", "rotate", NAME, &key, "-watch=5s"])?;
-    assert_eq!(site.valid([&old, &new]), [false, false]);
+    assert_eq!([is_valid(&old), is_valid(&new)], [false, false]);
     site.cluster.run(&["device", "set", NAME, "-node-meta=room:attic", &key, "-watch=5s"])?;
-    site.says("room", |room| room == "attic")?;
-    Ok(())
+    site.is_healthy_with(&[("room", "attic")])
 }

@@ -6,12 +6,11 @@ use std::{
     sync::LazyLock,
 };
 
-use agent_tests::{cluster::Status, releases::set_fault, xtask};
+use agent_tests::{cluster::Status, pico::Pico, releases::set_fault, xtask};
 
 use super::*;
 
 const NAME: &str = "faulty-door";
-const BOARD: &str = "door-1";
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy)]
@@ -112,150 +111,108 @@ fn build() -> Result<Built> {
 
 static BUILT: LazyLock<Built> = LazyLock::new(|| build().unwrap());
 
-struct Site {
-    cluster: Cluster,
-    owner: Owner,
+/// A cluster with the settings of the board, and its faultless firmware in the folder `cable`.
+fn prepare() -> Result<Site> {
+    LazyLock::force(&BUILT);
+    let site = start_site(&["board", "door", "battery", "door/light", "door/bell"])?;
+    site.provision(&["-service=door", "-watch-key=door/light", "-watch-key=door/bell"])?;
+    set_keys(&site, "on")?;
+    write(&site, "cable", Fault::None)?;
+    Ok(site)
 }
 
-impl Site {
-    /// A cluster with the settings of the board, and its firmware in the folder `cable`.
-    fn new(fault: Fault) -> Result<Self> {
-        LazyLock::force(&BUILT);
-        let site = Site { cluster: secure_cluster()?, owner: Owner::new()? };
-        let key = format!("-update-key={}", BASE64_STANDARD.encode(site.owner.keys[0]));
-        site.cluster.provision(BOARD, &["-service=door", "-watch-key=door/light", "-watch-key=door/bell", &key])?;
-        site.set_keys("on")?;
-        site.write("cable", fault).map(|()| site)
-    }
-
-    fn write(&self, folder: &str, fault: Fault) -> Result<()> {
-        let folder = self.cluster.path(folder);
-        fs::create_dir_all(&folder)?;
-        for (mut elf, end) in BUILT.slots.clone().into_iter().zip(["", "-second"]) {
-            set_fault(&mut elf, fault as u8)?;
-            fs::write(folder.join(format!("{NAME}{end}")), elf)?;
-        }
-        Ok(())
-    }
-
-    fn set_keys(&self, value: &str) -> Result<()> {
-        ["light", "bell"]
-            .iter()
-            .try_for_each(|key| self.cluster.request("PUT", &format!("/v1/kv/door/{key}"), value).map(drop))
-    }
-
-    /// Starts the board, and waits until it is healthy.
-    fn plug_in(&self) -> Result<(Pico, Gateway, Switch)> {
-        let (switch, firmware) = (Switch::new(3), Box::leak(self.cluster.path("cable").join(NAME).into_boxed_path()));
-        let (gateway, image) =
-            (Gateway::new(&switch, &self.cluster.network)?, fs::read(self.cluster.path("door-1.img"))?);
-        let board = Pico::start_with_image(firmware, 5, switch.plug()?.1, &image)?;
-        self.is_healthy().map(|()| (board, gateway, switch))
-    }
-
-    fn shows(&self, checks: &[&str], status: &str) -> Result<()> {
-        wait::until(&format!("{checks:?} to be {status}"), TIMEOUT, || {
-            checks.iter().try_for_each(|id| self.cluster.shows_check(BOARD, id, status))
-        })
-    }
-
-    fn is_healthy(&self) -> Result<()> {
-        self.shows(&["serfHealth", "board", "door", "battery", "door/light", "door/bell"], "passing")
-    }
-
-    /// Waits for a value of the board's metadata.
-    fn says(&self, key: &str, value: &str) -> Result<()> {
-        wait::until(&format!("{key} to be {value:?}"), TIMEOUT, || {
-            let node = self.cluster.get(&format!("/v1/catalog/node/{BOARD}"))?;
-            wait::check(text(&node["Node"]["Meta"], key) == value, || node["Node"].to_string())
-        })
-    }
-
-    fn has_failed(&self) -> Result<()> {
-        wait::until("the board to fail", TIMEOUT, || self.cluster.sees(BOARD, Status::Failed))
-    }
-
-    fn has_problem(&self, problem: &str) -> Result<()> {
-        wait::until("the problem", TIMEOUT, || has(&self.cluster.manage(&["status"])?, problem))
-    }
-
-    fn sign(&self, number: u32, fault: Fault) -> Result<()> {
-        self.write("built", fault)?;
-        let key = self.owner.key();
-        let line =
-            format!("sign -board={NAME} -chip=rp2040 -release={number} -key={} -out=release built", key.display());
-        device(&self.cluster, &line).map(drop)
-    }
-
-    fn update(&self, number: u32, fault: Fault) -> Result<String> {
-        self.sign(number, fault)?;
-        device(&self.cluster, "update -watch=10s release")
-    }
-
-    fn fails_with(&self, number: u32, fault: Fault, why: &str) -> Result<()> {
-        has(&self.update(number, fault).err().ok_or("the bad release was kept")?.to_string(), why)
-    }
+/// Starts the board in a new site, and waits until it is healthy.
+fn start() -> Result<(Site, Pico)> {
+    let site = prepare()?;
+    let board = site.start_pico(&site.cluster.path("cable").join(NAME), &fs::read(site.cluster.path("door-1.img"))?)?;
+    site.is_healthy()?;
+    Ok((site, board))
 }
 
-fn has(text: &str, part: &str) -> Result<()> {
-    wait::check(text.contains(part), || format!("{part:?} is missing in: {text}"))
+/// Writes the firmware with a fault into `folder`, and returns its path.
+fn write(site: &Site, folder: &str, fault: Fault) -> Result<PathBuf> {
+    let folder = site.cluster.path(folder);
+    fs::create_dir_all(&folder)?;
+    for (mut elf, end) in BUILT.slots.clone().into_iter().zip(["", "-second"]) {
+        set_fault(&mut elf, fault as u8)?;
+        fs::write(folder.join(format!("{NAME}{end}")), elf)?;
+    }
+    Ok(folder)
+}
+
+fn set_keys(site: &Site, value: &str) -> Result<()> {
+    site.cluster.request("PUT", "/v1/kv/door/light", value)?;
+    site.cluster.request("PUT", "/v1/kv/door/bell", value).map(drop)
+}
+
+fn has_problem(site: &Site, problem: &str) -> Result<()> {
+    wait::until("the problem", TIMEOUT, || has(&site.cluster.manage("status")?, problem))
+}
+
+fn sign_with(site: &Site, number: u32, fault: Fault) -> Result<String> {
+    sign(site, &format!("-board={NAME} -chip=rp2040"), number, &write(site, "built", fault)?)
+}
+
+fn update(site: &Site, number: u32, fault: Fault) -> Result<String> {
+    sign_with(site, number, fault)?;
+    device(site, "update -watch=10s release")
 }
 
 #[test]
 fn a_release_without_the_update_task_is_rolled_back() -> Result<()> {
-    let site = Site::new(Fault::None)?;
-    let (mut board, _gateway, _switch) = site.plug_in()?;
-    site.sign(1, Fault::NoUpdateTask)?;
-    let mut update = site.cluster.command(&["device", "update", "-cluster=cluster", "release"]);
+    let (site, mut board) = start()?;
+    sign_with(&site, 1, Fault::NoUpdateTask)?;
+    let mut update = site.cluster.command("device update -cluster=cluster release");
     let mut update = update.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     // Each wait of the command has a limit.
     for line in BufReader::new(update.stdout.take().ok_or("it is a pipe")?).lines() {
         let line = line?;
         println!("{line}");
         if line.contains("rolling back") {
-            site.says("release", "")?;
+            site.node().wait_for_meta(&[("release", "")])?;
             board.skip(10 * MINUTE)?;
         }
     }
     let errors = String::from_utf8(update.wait_with_output()?.stderr)?;
     has(&errors, "did not call `Ota::run`. It has release 0 again")?;
-    site.says("update", "1 returned")?;
+    site.node().wait_for_meta(&[("update", "1 returned")])?;
     site.is_healthy()
 }
 
 #[test]
 fn own_receivers_and_watches_leave_updates_alone_and_a_failed_release_says_why() -> Result<()> {
-    let site = Site::new(Fault::None)?;
-    let _board = site.plug_in()?;
-    site.update(1, Fault::None)?;
-    site.set_keys("off")?;
-    site.shows(&["door/light", "door/bell"], "warning")?;
-    site.set_keys("on")?;
+    let (site, _board) = start()?;
+    update(&site, 1, Fault::None)?;
+    set_keys(&site, "off")?;
+    site.node().wait_for_check("door/light", "warning")?;
+    site.node().wait_for_check("door/bell", "warning")?;
+    set_keys(&site, "on")?;
     site.is_healthy()?;
 
-    site.fails_with(2, Fault::Panics, &format!("it has panicked on trial at {}. It has release 1 again", BUILT.panic))?;
-    wait::until("the panic in the list", TIMEOUT, || has(&device(&site.cluster, "list")?, &BUILT.panic))?;
+    let panic = format!("it has panicked on trial at {}. It has release 1 again", BUILT.panic);
+    is_refused(update(&site, 2, Fault::Panics), &panic)?;
+    wait::until("the panic in the list", TIMEOUT, || has(&device(&site, "list")?, &BUILT.panic))?;
     site.is_healthy()?;
-    site.fails_with(3, Fault::FailsCheck, r#"worse than before: critical (output: "2.9 V"). It has release 1 again"#)
+    let check = r#"worse than before: critical (output: "2.9 V"). It has release 1 again"#;
+    is_refused(update(&site, 3, Fault::FailsCheck), check)
 }
 
 #[test]
 fn a_release_that_loses_its_address_after_its_confirmation_is_rolled_back() -> Result<()> {
-    let site = Site::new(Fault::None)?;
-    let (mut board, _gateway, _switch) = site.plug_in()?;
-    site.update(1, Fault::LosesAddress)?;
+    let (site, mut board) = start()?;
+    update(&site, 1, Fault::LosesAddress)?;
     for _ in 0..2 {
-        site.says("release", "1")?;
-        site.has_failed()?;
+        site.node().wait_for_meta(&[("release", "1")])?;
+        site.node().wait_for_status(Status::Failed)?;
         // The skipped time ends with the restart.
         board.skip(10 * MINUTE)?;
-        wait::until("the board to return", TIMEOUT, || site.cluster.sees(BOARD, Status::Alive))?;
+        site.node().wait_for_status(Status::Alive)?;
     }
-    site.has_problem("release 1 lost all servers, and was rolled back to 0")?;
+    has_problem(&site, "release 1 lost all servers, and was rolled back to 0")?;
     board.power_off()?;
     board.power_on()?;
-    site.says("reset", "power-on")?;
-    site.says("release", "0")
+    site.node().wait_for_meta(&[("reset", "power-on")])?;
+    site.node().wait_for_meta(&[("release", "0")])
 }
 
 /// `cargo xtask emulate`, which ends when it is dropped.
@@ -276,7 +233,7 @@ impl Drop for Emulator {
 
 #[test]
 fn a_hung_network_chip_recovers_and_slow_crashes_are_a_problem() -> Result<()> {
-    let site = Site::new(Fault::None)?;
+    let site = prepare()?;
     let emulate = |folder: &str| -> Result<Emulator> {
         let mut command = xtask::command();
         command
@@ -287,21 +244,21 @@ fn a_hung_network_chip_recovers_and_slow_crashes_are_a_problem() -> Result<()> {
     };
     let mut board = emulate("cable")?;
     board.tell("hang")?;
-    site.has_failed()?;
+    site.node().wait_for_status(Status::Failed)?;
     board.tell("skip 610")?;
     // On a busy machine, the emulator needs minutes for that time.
-    wait::until("the board to return", TIMEOUT, || site.cluster.sees(BOARD, Status::Alive))?;
+    site.node().wait_for_status(Status::Alive)?;
     site.is_healthy()?;
     // Only the chip has started again.
-    site.says("reset", "power-on")?;
+    site.node().wait_for_meta(&[("reset", "power-on")])?;
     drop(board);
-    site.shows(&["serfHealth"], "critical")?;
+    site.node().wait_for_check("serfHealth", "critical")?;
 
-    site.write("slow", Fault::PanicsAfterElevenMinutes)?;
+    write(&site, "slow", Fault::PanicsAfterElevenMinutes)?;
     let mut board = emulate("slow")?;
     for crashes in ["1", "2"] {
         board.tell("skip 660")?;
-        site.says("crashes", crashes)?;
+        site.node().wait_for_meta(&[("crashes", crashes)])?;
     }
-    site.has_problem(&format!("release 0 crashes again and again (panic at {})", BUILT.panic))
+    has_problem(&site, &format!("release 0 crashes again and again (panic at {})", BUILT.panic))
 }
