@@ -9,16 +9,16 @@ use std::{
     time::Duration,
 };
 
-use serde_json::{Value, json};
+use serde_json::json;
 
+pub use crate::cli::output as run;
 use crate::{
     Result,
-    cluster::Cluster,
-    cluster::{Agent, Role, Status},
+    cli::{has, is_refused},
+    cluster::{Builder, Cluster, Node, Status},
     dns::{self, Record, RecordType},
-    http::{list, text},
+    http::list,
     peers::root,
-    ports::Network,
     process::Process,
     subject::Program,
     wait,
@@ -30,17 +30,6 @@ pub const TIMEOUT: Duration = Duration::from_secs(180);
 pub const NAME: &str = "kitchen";
 /// A gossip key.
 pub const KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
-
-/// Runs a command, and returns its output.
-///
-/// # Errors
-/// It fails. The message has the command and all of its output.
-pub fn run(command: &mut Command) -> Result<String> {
-    let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    wait::check(output.status.success(), || format!("{command:?}: {text}{}", String::from_utf8_lossy(&output.stderr)))?;
-    Ok(text)
-}
 
 /// The path of a file in `tests/c`.
 pub fn source(name: &str) -> PathBuf {
@@ -87,14 +76,30 @@ pub fn check_symbols(archive: &Path, library: &Path, tools: &str) -> Result<()> 
     wait::check(needed == port, || format!("{} needs {needed:?}, but the header has {port:?}", library.display()))
 }
 
-/// Starts a server of Consul 1.8.7 that encrypts gossip with [`KEY`], and waits until it leads.
-///
-/// # Errors
-/// It does not start.
-pub fn start_consul() -> Result<Agent> {
-    let mut server = Agent::start(Network::free()?, 1, Program::Consul, Role::Server(1), &json!({ "encrypt": KEY }))?;
-    server.ready()?;
-    Ok(server)
+/// A server of Consul 1.8.7 that encrypts gossip with [`KEY`].
+pub fn consul<'a>() -> Builder<'a> {
+    Cluster::plain().program(Program::Consul).settings(json!({ "encrypt": KEY }))
+}
+
+/// The node of the device, whose waits last up to [`TIMEOUT`].
+pub fn node(cluster: &Cluster) -> Node<'_> {
+    cluster.node(NAME).within(TIMEOUT)
+}
+
+/// Replaces the gossip key of a cluster of one server and one device by [`KEY`].
+pub fn rotate_the_key(cluster: &Cluster) -> Result<()> {
+    let rings = wait::until("the keys", TIMEOUT, || cluster.get("/v1/operator/keyring"))?;
+    let keys = rings[0]["Keys"].as_object().ok_or("there is no keyring")?;
+    let old = keys.keys().find(|key| *key != KEY).ok_or("there is no key")?;
+    for (action, key) in [("install", KEY), ("use", KEY), ("remove", old)] {
+        wait::until(action, TIMEOUT, || {
+            cluster.manage(&format!("keyring -{action}={key}"))?;
+            // The command also succeeds without the device, if a busy machine has made it seem failed.
+            let rings = cluster.get("/v1/operator/keyring")?;
+            wait::check(list(&rings).iter().any(|ring| ring["Keys"][KEY] == 2), || rings.to_string())
+        })?;
+    }
+    Ok(())
 }
 
 /// Waits until the DNS server at `dns` has exactly these addresses for the service `thermo` with the tag `indoor`.
@@ -112,9 +117,6 @@ pub fn finds_thermo(dns: SocketAddr, addresses: &[IpAddr]) -> Result<()> {
 
 /// Runs the archive's example with a page of a secure cluster, and then with the settings for a server of Consul. Each
 /// time, its service must appear in DNS, and it must leave when it is told to.
-///
-/// # Errors
-/// What has not happened.
 pub fn example_joins(example: &Path) -> Result<()> {
     let follow = |mut command: Command, own: IpAddr, dns: SocketAddr| -> Result<()> {
         let folder = tempfile::tempdir()?;
@@ -131,10 +133,10 @@ pub fn example_joins(example: &Path) -> Result<()> {
     cluster.provision(NAME, &[])?;
     let mut with_page = Command::new(example);
     with_page.env_clear().arg(cluster.path(&format!("{NAME}.img")));
-    follow(with_page, cluster.network.address(2), cluster.servers[0].dns())?;
+    follow(with_page, cluster.network.address(2), cluster.server().dns())?;
     drop(cluster);
 
-    let consul = start_consul()?;
+    let consul = consul().start_server()?;
     let mut with_key = Command::new(example);
     with_key.env_clear().env("JOIN", consul.gossip().to_string()).env("GOSSIP_KEY", KEY);
     follow(with_key, consul.network.address(2), consul.dns())
@@ -167,11 +169,14 @@ impl Device {
     }
 
     /// Waits until its log has these words.
-    ///
-    /// # Errors
-    /// It does not within [`TIMEOUT`].
     pub fn says(&self, words: &str) -> Result<()> {
-        wait::until(words, TIMEOUT, || wait::check(self.process.log().contains(words), || "not in the log".into()))
+        self.process.wait_for_log(words, TIMEOUT)
+    }
+
+    /// Waits until it ends, which must be a success.
+    pub fn ends_well(&mut self) -> Result<()> {
+        let status = self.process.wait(TIMEOUT)?;
+        wait::check(status.success(), || format!("{status}: {}", self.process.log()))
     }
 
     /// What follows `start` in the last complete line of the log that begins with it.
@@ -217,13 +222,10 @@ impl<'a> Trial<'a> {
     }
 
     /// The same with more `flags` for `device provision`.
-    ///
-    /// # Errors
-    /// What has not happened.
     pub fn start_with(cluster: &'a Cluster, launch: Launch<'a>, address: IpAddr, flags: &[&str]) -> Result<Self> {
         let page = cluster.provision(NAME, &[&["-watch-key=order"], flags].concat())?;
         let device = Device::start(launch, &page, &[])?;
-        finds_thermo(cluster.servers[0].dns(), &[address])?;
+        finds_thermo(cluster.server().dns(), &[address])?;
         Ok(Trial { device, page, cluster, launch, address })
     }
 
@@ -236,28 +238,21 @@ impl<'a> Trial<'a> {
     }
 
     /// Waits until `device list` shows the device with all of these values, each at a JSON pointer.
-    ///
-    /// # Errors
-    /// It does not within [`TIMEOUT`].
     pub fn is_listed(&self, values: &[(&str, &str)]) -> Result<()> {
         wait::until("device list", TIMEOUT, || {
-            let listed: Value = serde_json::from_str(&self.cluster.manage(&["device", "list", "-format=json"])?)?;
+            let listed = self.cluster.manager().json("device list -format=json")?;
             let has = |(at, value): &(&str, &str)| listed[0].pointer(at)?.as_str().filter(|it| it.contains(value));
             wait::check(values.iter().all(|value| has(value).is_some()), || listed.to_string())
         })
     }
 
     /// Checks the device's checks, its DNS, its watch and its search, and how commands show it. `board` is its kind.
-    ///
-    /// # Errors
-    /// What has not happened.
     pub fn uses_everything(&self, board: &str) -> Result<()> {
         let Trial { device, cluster, .. } = self;
         for (check, output) in [("sensor", "21 degrees"), ("loop", "running")] {
             wait::until(check, TIMEOUT, || {
-                let checks = cluster.get(&format!("/v1/health/node/{NAME}"))?;
-                let is_it = |row: &Value| text(row, "CheckID") == check && text(row, "Output") == output;
-                wait::check(list(&checks).iter().any(is_it), || checks.to_string())
+                let row = node(cluster).check(check)?;
+                wait::check(row["Output"] == output, || row.to_string())
             })?;
         }
         self.is_listed(&[("/Board", board), ("/Firmware", "1.2.3"), ("/Status", "passing")])?;
@@ -275,7 +270,7 @@ impl<'a> Trial<'a> {
 
         let broker =
             json!({ "Node": "broker", "Address": "127.0.0.9", "Service": { "Service": "mqtt", "Port": 1883 } });
-        cluster.request("PUT", "/v1/catalog/register", &broker.to_string())?;
+        cluster.put("/v1/catalog/register", &broker)?;
         // On a busy machine a search can time out. The other value makes the next order a change.
         for (order, result) in [("find", "found once at 127.0.0.9:1883 (0)"), ("miss", "found no nothing (-4)")] {
             wait::until(result, TIMEOUT, || {
@@ -284,40 +279,22 @@ impl<'a> Trial<'a> {
                     wait::check(device.last("value ")?.starts_with("wait"), || "it is not there".into())
                 })?;
                 self.order(order)?;
-                let has_ended = || wait::check(device.process.log().contains(result), || device.process.log());
-                wait::until("the search", Duration::from_secs(10), has_ended)
+                device.process.wait_for_log(result, Duration::from_secs(10))
             })?;
         }
         self.fails_and_recovers()
     }
 
     /// Rotates the gossip key, cuts the power, and checks that the device returns with its old page.
-    ///
-    /// # Errors
-    /// What has not happened.
     pub fn survives_a_rotation(&mut self) -> Result<()> {
-        let cluster = self.cluster;
-        let keyring = |action: &str, key: &str| cluster.manage(&["keyring", &format!("-{action}={key}")]);
-        let rings = wait::until("the keys", TIMEOUT, || cluster.get("/v1/operator/keyring"))?;
-        let old = rings[0]["Keys"].as_object().and_then(|keys| keys.keys().next()).ok_or("there is no key")?;
-
         // A key that is not durable is not confirmed.
         self.order("spoil")?;
         self.device.says("value spoil")?;
-        wait::until("the refusal", TIMEOUT, || {
-            let said = keyring("install", KEY).map_or_else(|error| error.to_string(), |_| "it was installed".into());
-            wait::check(said.contains("could not save"), || said)
-        })?;
+        let install = format!("keyring -install={KEY}");
+        wait::until("the refusal", TIMEOUT, || is_refused(self.cluster.manage(&install), "could not save"))?;
         self.order("rotate")?;
         self.device.says("value rotate")?;
-        for (action, key) in [("install", KEY), ("use", KEY), ("remove", old)] {
-            wait::until(action, TIMEOUT, || {
-                keyring(action, key)?;
-                // The command also succeeds without the device, if a busy machine has made it seem failed.
-                let rings = cluster.get("/v1/operator/keyring")?;
-                wait::check(list(&rings).iter().any(|ring| ring["Keys"][KEY] == 2), || rings.to_string())
-            })?;
-        }
+        rotate_the_key(self.cluster)?;
 
         let saved = self.device.cut_power()?;
         self.is_listed(&[("/Status", "missing")])?;
@@ -330,18 +307,15 @@ impl<'a> Trial<'a> {
     }
 
     /// Makes the device blink and restart, and reads its log from before that. Its RAM must outlive its process.
-    ///
-    /// # Errors
-    /// What has not happened.
     pub fn obeys_an_operator(&mut self) -> Result<()> {
         let cluster = self.cluster;
         wait::until("identify", TIMEOUT, || cluster.manage(&["device", "identify", "-duration=7s", NAME]))?;
         self.device.says("blinking for 7 s")?;
         let said = std::thread::scope(|scope| -> Result<String> {
-            let command = scope.spawn(|| cluster.manage(&["device", "restart", NAME]).map_err(|why| why.to_string()));
+            let command = scope.spawn(|| cluster.manage(&["device", "restart", NAME]));
             self.device.says("restarting\n")?;
             self.reset()?;
-            Ok(command.join().map_err(|_| "the command's thread has panicked")??)
+            command.join().map_err(|_| "the command's thread has panicked")?
         })?;
         wait::check(said.contains("has restarted") && !said.contains("Warning"), || said)?;
         self.is_listed(&[("/Report/reset", "requested")])?;
@@ -354,8 +328,8 @@ impl<'a> Trial<'a> {
         self.order("pass")?;
         self.reset()?;
         wait::until("the place of the crash", TIMEOUT, || {
-            let meta = &cluster.get(&format!("/v1/catalog/node/{NAME}"))?["Node"]["Meta"];
-            wait::check(text(meta, "lictor-start").ends_with(" panic trial.c:7"), || meta.to_string())
+            let start = node(cluster).meta("lictor-start")?;
+            wait::check(start.ends_with(" panic trial.c:7"), || start.clone())
         })
     }
 
@@ -366,9 +340,6 @@ impl<'a> Trial<'a> {
     }
 
     /// Makes the device remove its service, and leave.
-    ///
-    /// # Errors
-    /// What has not happened.
     pub fn leaves(&self) -> Result<()> {
         self.order("remove")?;
         wait::until("the removal", TIMEOUT, || {
@@ -377,18 +348,18 @@ impl<'a> Trial<'a> {
         })?;
         self.order("leave")?;
         self.device.says("stopped")?;
-        wait::until("the device to leave", TIMEOUT, || self.cluster.sees(NAME, Status::Left))
+        node(self.cluster).wait_for_status(Status::Left)
     }
 
     /// A failed check ends the answers of DNS, and `status` shows it.
     fn fails_and_recovers(&self) -> Result<()> {
-        let dns = self.cluster.servers[0].dns();
+        let dns = self.cluster.server().dns();
         self.order("break")?;
         finds_thermo(dns, &[])?;
         wait::until("status", TIMEOUT, || {
-            let output = self.cluster.command(&["status"]).env("CONSUL_HTTP_TOKEN", &self.cluster.token).output()?;
-            let said = String::from_utf8(output.stdout)?;
-            wait::check(said.contains(NAME) && said.contains("21 degrees"), || said)
+            let said = self.cluster.manager().outcome("status")?.out;
+            has(&said, NAME)?;
+            has(&said, "21 degrees")
         })?;
         self.order("pass")?;
         finds_thermo(dns, &[self.address])

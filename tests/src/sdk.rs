@@ -12,9 +12,10 @@ use tempfile::TempDir;
 
 use crate::{
     Result,
-    c_device::{TIMEOUT, finds_thermo, run},
-    cluster::Cluster,
-    http::text,
+    c_device::{NAME, TIMEOUT, finds_thermo},
+    cli::output,
+    cluster::{Cluster, Node},
+    http::{list, text},
     pages::{Block, blocks},
     peers::root,
     process::Process,
@@ -43,7 +44,9 @@ impl Project {
         let folder = tempfile::tempdir()?;
         let host = format!("linux-{}", env::consts::ARCH);
         let mut build = xtask::command();
-        run(build.args(["firmware", "build", "--c-for", processor.unwrap_or(&host)]).arg(folder.path().join(ARCHIVE)))?;
+        output(
+            build.args(["firmware", "build", "--c-for", processor.unwrap_or(&host)]).arg(folder.path().join(ARCHIVE)),
+        )?;
         Ok(Project { folder, blocks: blocks(&fs::read_to_string(root().join("docs").join(page))?) })
     }
 
@@ -148,7 +151,17 @@ pub struct Thermo<'a> {
     pub address: IpAddr,
 }
 
-impl Thermo<'_> {
+impl<'a> Thermo<'a> {
+    /// The board [`NAME`] as a program on this machine, on the next host of the cluster.
+    pub fn on_next_host(cluster: &'a Cluster) -> Self {
+        Thermo { cluster, name: NAME, address: cluster.network.address(cluster.next_host()) }
+    }
+
+    /// Its node, whose waits last up to [`TIMEOUT`].
+    pub fn node(&self) -> Node<'a> {
+        self.cluster.node(self.name).within(TIMEOUT)
+    }
+
     /// Waits until `device setup` has ended, which must have printed the service's name.
     ///
     /// # Errors
@@ -160,21 +173,15 @@ impl Thermo<'_> {
     }
 
     /// Waits until it is the only instance of its service in DNS.
-    ///
-    /// # Errors
-    /// It is not within [`TIMEOUT`].
     pub fn is_in_dns(&self) -> Result<()> {
-        finds_thermo(self.cluster.servers[0].dns(), &[self.address])
+        finds_thermo(self.cluster.server().dns(), &[self.address])
     }
 
     /// The watched key turns its check critical, and back.
-    ///
-    /// # Errors
-    /// What has not happened.
     pub fn follows_its_key(&self) -> Result<()> {
         self.cluster.request("PUT", LIMIT, "20")?;
-        wait::until("the critical check", TIMEOUT, || self.cluster.shows_check(self.name, "heat", "critical"))?;
-        finds_thermo(self.cluster.servers[0].dns(), &[])?;
+        self.node().wait_for_check("heat", "critical")?;
+        finds_thermo(self.cluster.server().dns(), &[])?;
         self.cluster.request("DELETE", LIMIT, "")?;
         self.is_in_dns()
     }
@@ -202,17 +209,14 @@ impl Thermo<'_> {
 
     /// Waits until it has reported its start with this number and reason, such as `2 requested`, and is healthy. Only a board
     /// that saves its state can count.
-    ///
-    /// # Errors
-    /// It has not within [`TIMEOUT`].
     pub fn has_started(&self, start: &str) -> Result<()> {
         let reason = start.split(' ').nth(1);
         wait::until(start, TIMEOUT, || {
-            let meta = &self.cluster.get(&format!("/v1/catalog/node/{}", self.name))?["Node"]["Meta"];
-            wait::check(text(meta, "lictor-start") == start, || meta.to_string())?;
-            let all: Value = serde_json::from_str(&self.cluster.manage(&["device", "list", "-format=json"])?)?;
+            let reported = self.node().meta("lictor-start")?;
+            wait::check(reported == start, || reported.clone())?;
+            let all = self.cluster.manager().json("device list -format=json")?;
             let is_it = |row: &Value| text(&row["Report"], "reset").split(' ').next() == reason;
-            wait::check(all.as_array().is_some_and(|all| all.iter().any(is_it)), || all.to_string())
+            wait::check(list(&all).iter().any(is_it), || all.to_string())
         })?;
         self.is_in_dns()
     }

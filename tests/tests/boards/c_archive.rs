@@ -14,10 +14,9 @@ use std::{
 use agent_embedded::provision::{MAX_IMAGE, Settings};
 use agent_tests::{
     Result,
-    c_device::{self, Device, NAME, TIMEOUT, Trial, finds_thermo, run, source},
-    cluster::Cluster,
-    ether::Switch,
-    gateway::Gateway,
+    c_device::{self, Device, NAME, Trial, finds_thermo, source},
+    cli::{is_refused, output},
+    cluster::{Builder, Cluster, Router, Status},
     keep_figures,
     peers::root,
     process::Process,
@@ -40,9 +39,9 @@ const VARIANTS: [&str; 2] = ["lictor", "lictor_quiet"];
 
 /// The archive, and lwIP and FreeRTOS.
 static FILES: LazyLock<(PathBuf, PathBuf)> = LazyLock::new(|| {
-    let folder = run(xtask::command().args(["package", "--c"])).expect("the archive is built");
+    let folder = output(xtask::command().args(["package", "--c"])).expect("the archive is built");
     let sources = root().join("target/c/sources");
-    run(Command::new("bash").arg(source("sources.sh")).arg(&sources)).expect("the sources are downloaded");
+    output(Command::new("bash").arg(source("sources.sh")).arg(&sources)).expect("the sources are downloaded");
     (Path::new(folder.trim()).join(format!("lictor-c-{}.tar.gz", env!("CARGO_PKG_VERSION"))), sources)
 });
 
@@ -77,21 +76,21 @@ const VIRT: Board = Board {
 /// Returns a new folder with the files of the archive.
 fn unpack() -> Result<TempDir> {
     let folder = tempfile::tempdir()?;
-    run(Command::new("tar").args(["--strip-components=1", "-xf"]).arg(&FILES.0).current_dir(folder.path()))?;
+    output(Command::new("tar").args(["--strip-components=1", "-xf"]).arg(&FILES.0).current_dir(folder.path()))?;
     Ok(folder)
 }
 
 /// Builds the project in `project` into the folder `build` of the archive.
 fn cmake(archive: &TempDir, project: &Path, options: &[String]) -> Result<PathBuf> {
     let build = archive.path().join("build");
-    run(Command::new("cmake").arg("-S").arg(project).arg("-B").arg(&build).args(options))?;
-    run(Command::new("cmake").arg("--build").arg(&build))?;
+    output(Command::new("cmake").arg("-S").arg(project).arg("-B").arg(&build).args(options))?;
+    output(Command::new("cmake").arg("--build").arg(&build))?;
     Ok(build)
 }
 
 /// The bytes of flash and of static RAM of a library.
 fn size(tools: &str, library: &Path) -> Result<(usize, usize)> {
-    let table = run(Command::new(format!("{tools}size")).arg(library))?;
+    let table = output(Command::new(format!("{tools}size")).arg(library))?;
     let numbers = table.lines().nth(1).ok_or("no sizes")?.split_whitespace().take(3).map(str::parse);
     match numbers.collect::<std::result::Result<Vec<usize>, _>>()?[..] {
         [text, data, bss] => Ok((text + data, data + bss)),
@@ -169,13 +168,13 @@ fn the_libraries_link_with_every_floating_point_abi_of_arm() {
     ] {
         let library = archive.path().join(format!("lib/{processor}/liblictor.a"));
         let needed =
-            run(Command::new(format!("{tools}nm")).args(["-u", "--format=just-symbols"]).arg(&library)).unwrap();
+            output(Command::new(format!("{tools}nm")).args(["-u", "--format=just-symbols"]).arg(&library)).unwrap();
         // It never runs, so any address will do for the port.
         let port = needed.lines().filter(|name| name.starts_with("lictor_port_"));
         let mut gcc = Command::new(format!("{tools}gcc"));
         gcc.args(flags).args(["-Iinclude", "-Wl,--defsym=__flash_size=1M,--defsym=__ram_size=1M"]);
         gcc.args(port.map(|name| format!("-Wl,--defsym={name}=main")));
-        run(gcc.arg(source("requires.c")).arg(&library).current_dir(archive.path())).unwrap();
+        output(gcc.arg(source("requires.c")).arg(&library).current_dir(archive.path())).unwrap();
     }
 }
 
@@ -190,8 +189,7 @@ fn the_ports_refuse_the_default_limits_of_lwip() {
         let mut gcc = Command::new("arm-none-eabi-gcc");
         gcc.args(["-E", "-o", "port.i", "-DLICTOR_LWIP", "-Iinclude"]).arg(format!("port/{port}"));
         gcc.arg("-I").arg(FILES.1.join("lwip/src/include")).arg("-I").arg(source("board"));
-        let error = run(gcc.current_dir(archive.path())).unwrap_err().to_string();
-        assert!(error.contains(&format!("Lictor needs {limit}")), "{error}");
+        is_refused(output(gcc.current_dir(archive.path())), &format!("Lictor needs {limit}")).unwrap();
     }
 }
 
@@ -206,8 +204,8 @@ fn lwip_spends_little_on_dead_neighbours() -> Result<()> {
         let files = fs::read_dir(lwip.join(folder))?.flatten().map(|file| file.path());
         cc.args(files.filter(|file| file.extension() == Some("c".as_ref())));
     }
-    run(cc.current_dir(archive.path()))?;
-    assert_eq!(run(&mut Command::new(archive.path().join("program")))?, "all right\n");
+    output(cc.current_dir(archive.path()))?;
+    assert_eq!(output(&mut Command::new(archive.path().join("program")))?, "all right\n");
     Ok(())
 }
 
@@ -222,15 +220,15 @@ fn the_ports_for_lwip_forget_the_result_of_a_look_up_that_was_given_up() -> Resu
         for folder in [FILES.1.join("lwip/src/include"), source("board")] {
             cc.arg("-I").arg(folder);
         }
-        run(cc.current_dir(archive.path()))?;
-        assert_eq!(run(&mut Command::new(archive.path().join("program")))?, "all right\n");
+        output(cc.current_dir(archive.path()))?;
+        assert_eq!(output(&mut Command::new(archive.path().join("program")))?, "all right\n");
     }
     Ok(())
 }
 
-/// Starts the firmware `elf` on a new cable of `switch`.
-fn start(board: &Board, elf: &Path, switch: &Switch, input: &Path, log: &Path) -> Result<Process> {
-    let (_, cable) = switch.plug()?;
+/// Starts the firmware `elf` behind `router`.
+fn start(board: &Board, elf: &Path, router: &Router, input: &Path, log: &Path) -> Result<Process> {
+    let cable = router.plug(1)?;
     let mut qemu = Command::new(board.qemu[0]);
     qemu.args(&board.qemu[1..]).args(["-display", "none", "-monitor", "none", "-serial", "stdio", "-kernel"]).arg(elf);
     qemu.arg("-netdev").arg(format!("dgram,id=lan,local.type=fd,local.str={}", cable.as_raw_fd()));
@@ -240,21 +238,20 @@ fn start(board: &Board, elf: &Path, switch: &Switch, input: &Path, log: &Path) -
     Process::start(board.name, qemu, log)
 }
 
-/// A network for the board, whose frames are recorded.
-fn network(network: &agent_tests::ports::Network) -> Result<(Switch, Gateway)> {
-    let switch = Switch::new(3);
-    switch.start_recording();
-    let gateway = Gateway::new(&switch, network)?;
+/// Starts a cluster with a network for the board, whose frames are recorded.
+fn start_recorded(builder: Builder<'_>) -> Result<Cluster> {
+    let cluster = builder.router().start()?;
+    cluster.router().switch.start_recording();
     // lwIP counts leases in minutes.
-    gateway.set_lease(Duration::from_secs(3600));
-    Ok((switch, gateway))
+    cluster.router().gateway.set_lease(Duration::from_secs(3600));
+    Ok(cluster)
 }
 
 /// Returns the most stack that the board has used, and the memory that it lends.
 fn in_the_secure_cluster(board: &Board, elf: &Path) -> Result<(usize, usize)> {
-    let cluster = Cluster::secure().start()?;
-    let (switch, gateway) = network(&cluster.network)?;
-    let launch = |input: &Path, log: &Path| start(board, elf, &switch, input, log);
+    let cluster = start_recorded(Cluster::secure())?;
+    let Router { switch, gateway, .. } = cluster.router();
+    let launch = |input: &Path, log: &Path| start(board, elf, cluster.router(), input, log);
     let mut trial = Trial::start(&cluster, &launch, gateway.address_of(1).into())?;
     trial.uses_everything(board.name)?;
     let stack: usize = trial.device.last("stack ")?.parse()?;
@@ -268,15 +265,16 @@ fn in_the_secure_cluster(board: &Board, elf: &Path) -> Result<(usize, usize)> {
 
 /// The board finds a server of Consul by its host name, and follows a new address. Returns the stack that it has used.
 fn beside_consul(board: &Board, elf: &Path) -> Result<usize> {
-    let consul = c_device::start_consul()?;
-    let (switch, gateway) = network(&consul.network)?;
+    let cluster = start_recorded(c_device::consul())?;
+    let consul = cluster.server();
+    let Router { switch, gateway, .. } = cluster.router();
     gateway.set_name("consul.lan", consul.gossip().ip());
     let seed = format!("consul.lan:{}", consul.gossip().port());
     let key = base64::engine::general_purpose::STANDARD.decode(c_device::KEY)?;
     let settings = Settings { node_name: NAME, seeds: [&*seed].into(), keys: [&key[..]].into(), ..Settings::default() };
     let mut page = [0xff; MAX_IMAGE];
     settings.encode(&mut page)?;
-    let device = Device::start(&|input, log| start(board, elf, &switch, input, log), &page, &[])?;
+    let device = Device::start(&|input, log| start(board, elf, cluster.router(), input, log), &page, &[])?;
     finds_thermo(consul.dns(), &[gateway.address_of(1).into()])?;
     wait::check(switch.has_carried(b"21 degrees"), || "the recording misses plain text".into())?;
 
@@ -286,7 +284,7 @@ fn beside_consul(board: &Board, elf: &Path) -> Result<usize> {
     finds_thermo(consul.dns(), &[moved])?;
     consul.http.put("/v1/kv/order", "leave")?;
     device.says("stopped")?;
-    wait::until("the board to leave", TIMEOUT, || consul.sees(NAME, agent_tests::cluster::Status::Left))?;
+    c_device::node(&cluster).wait_for_status(Status::Left)?;
     Ok(device.last("stack ")?.parse()?)
 }
 
@@ -341,20 +339,18 @@ fn a_risc_v_without_an_operating_system_is_a_member() {
 #[test]
 fn a_board_with_freertos_goes_on_beside_a_dead_host_and_a_silent_name_server() -> Result<()> {
     let (_archive, build) = build(&MPS2, "", LIBC_ERRNO)?;
-    let cluster = Cluster::secure().start()?;
-    let (switch, gateway) = network(&cluster.network)?;
+    let cluster = start_recorded(Cluster::secure())?;
+    let Router { switch, gateway, .. } = cluster.router();
     gateway.set_name("printer.lan", gateway.address_of(9).into());
     let check = |id: &str, target: String| json!({ "id": id, "name": id, "tcp": target, "interval": "1s" });
     let checks =
         [check("printer", format!("{}:9100", gateway.address_of(9))), check("named", "printer.lan:9100".into())];
     fs::write(cluster.path("kitchen.json"), json!({ "name": NAME, "checks": checks }).to_string())?;
-    cluster.run(&["device", "provision", "-cluster=cluster", "-watch-key=order", "-out=page", "kitchen.json"])?;
-    let launch = |input: &Path, log: &Path| start(&MPS2, &build.join("lictor.elf"), &switch, input, log);
+    cluster.run("device provision -cluster=cluster -watch-key=order -out=page kitchen.json")?;
+    let launch = |input: &Path, log: &Path| start(&MPS2, &build.join("lictor.elf"), cluster.router(), input, log);
     let _device = Device::start(&launch, &fs::read(cluster.path("page"))?, &[])?;
-    wait::until("a failure before the check's timeout", TIMEOUT, || {
-        let checks = cluster.get(&format!("/v1/health/node/{NAME}"))?.to_string();
-        wait::check(checks.contains("printer.lan:9100: connection failed"), || checks)
-    })?;
+    // It fails before the check's timeout.
+    c_device::node(&cluster).wait_for_output("named", "printer.lan:9100: connection failed")?;
 
     gateway.silence_dns();
     let all_is_well = || cluster.shows_check(NAME, "serfHealth", "passing");

@@ -13,7 +13,8 @@ use agent_core::rand::Rng;
 use agent_embedded::{provision::Settings, saving::BURST};
 use agent_tests::{
     Result,
-    c_device::{self, Device, KEY, NAME, TIMEOUT, Trial, run, source},
+    c_device::{self, Device, KEY, NAME, TIMEOUT, Trial, node, source},
+    cli::output,
     cluster::Cluster,
     http::{list, text},
     ports::Network,
@@ -26,7 +27,7 @@ use tempfile::TempDir;
 
 /// A folder like the archive, with the library for this machine.
 static ARCHIVE: LazyLock<PathBuf> = LazyLock::new(|| {
-    run(xtask::command().args(["firmware", "build", "--c"])).expect("the library compiles").trim().into()
+    output(xtask::command().args(["firmware", "build", "--c"])).expect("the library compiles").trim().into()
 });
 
 const WARNINGS: [&str; 6] = ["-Wall", "-Wextra", "-Wpedantic", "-Wconversion", "-Wshadow", "-Werror"];
@@ -46,7 +47,7 @@ fn compile_with(headers: &Path, sources: &[PathBuf], port: &[&str]) -> Result<Te
     let mut cc = Command::new("cc");
     cc.args(["-std=c99", "-g", "-pthread"]).args(WARNINGS).arg("-I").arg(headers);
     cc.args(sources).args(port.iter().map(|file| ARCHIVE.join("port").join(file))).arg(library());
-    run(cc.args(["-o", "program"]).current_dir(folder.path()))?;
+    output(cc.args(["-o", "program"]).current_dir(folder.path()))?;
     Ok(folder)
 }
 
@@ -54,6 +55,15 @@ fn valgrind(folder: &TempDir) -> Command {
     let mut valgrind = Command::new("valgrind");
     valgrind.args(["--quiet", "--error-exitcode=9"]).arg(folder.path().join("program"));
     valgrind
+}
+
+/// Provisions the device with these `flags`, and starts the program in `folder` with that page.
+fn start_with_page(cluster: &Cluster, folder: &TempDir, flags: &[&str]) -> Result<Process> {
+    cluster.provision(NAME, flags)?;
+    let mut command = Command::new(folder.path().join("program"));
+    command.arg(cluster.path(&format!("{NAME}.img"))).arg(cluster.network.address(cluster.next_host()).to_string());
+    command.current_dir(folder.path());
+    Process::start("the device", command, &cluster.path("log"))
 }
 
 #[test]
@@ -66,7 +76,7 @@ fn the_headers_work_in_cpp_11() {
     let folder = tempfile::tempdir().unwrap();
     let mut cpp = Command::new("g++");
     cpp.args(["-std=c++11", "-c"]).args(WARNINGS).arg("-I").arg(ARCHIVE.join("include")).arg(source("header.cpp"));
-    run(cpp.current_dir(folder.path())).unwrap();
+    output(cpp.current_dir(folder.path())).unwrap();
     compile(&[folder.path().join("header.o")], &["posix.c", "sockets.c"]).unwrap();
 }
 
@@ -74,7 +84,7 @@ fn the_headers_work_in_cpp_11() {
 fn wrong_calls_get_an_error_and_a_log_line() {
     let program = compile(&[source("mistakes.c")], &["sockets.c"]).unwrap();
     let address = Network::free().unwrap().address(1);
-    let said = run(valgrind(&program).arg(address.to_string())).unwrap();
+    let said = output(valgrind(&program).arg(address.to_string())).unwrap();
     assert!(said.ends_with("and 0 wrong\n"), "{said}");
 }
 
@@ -82,7 +92,7 @@ fn wrong_calls_get_an_error_and_a_log_line() {
 fn a_flood_of_datagrams_does_not_hold_back_a_lookup() {
     let program = compile(&[source("flood.c")], &["posix.c", "sockets.c"]).unwrap();
     let network = Network::free().unwrap();
-    let said = run(Command::new(program.path().join("program")).arg(network.address(1).to_string())).unwrap();
+    let said = output(Command::new(program.path().join("program")).arg(network.address(1).to_string())).unwrap();
     assert!(said.ends_with("all right\n"), "{said}");
 }
 
@@ -106,17 +116,15 @@ fn with_trial(test: impl FnOnce(&mut Cluster, c_device::Launch<'_>, IpAddr) -> R
 }
 
 #[test]
-fn a_device_uses_every_function_and_survives_a_power_cut_after_a_rotation() {
+fn a_device_uses_every_function_and_survives_a_power_cut_after_a_rotation() -> Result<()> {
     with_trial(|cluster, launch, address| {
         let mut trial = Trial::start(cluster, launch, address)?;
         trial.uses_everything("linux")?;
         trial.survives_a_rotation()?;
         trial.obeys_an_operator()?;
         trial.leaves()?;
-        let status = trial.device.process.wait(TIMEOUT)?;
-        wait::check(status.success(), || format!("{status}: {}", trial.device.process.log()))
+        trial.device.ends_well()
     })
-    .unwrap();
 }
 
 #[test]
@@ -127,8 +135,7 @@ fn a_remote_device_uses_every_function_and_listens_on_no_port() -> Result<()> {
         trial.uses_everything("linux")?;
         trial.obeys_an_operator()?;
         trial.order("leave")?;
-        let status = trial.device.process.wait(TIMEOUT)?;
-        wait::check(status.success(), || format!("{status}: {}", trial.device.process.log()))?;
+        trial.device.ends_well()?;
         let node = cluster.get(&format!("/v1/catalog/node/{NAME}"))?;
         wait::check(node.is_null(), || node.to_string())
     })
@@ -167,12 +174,10 @@ fn a_device_watches_three_keys_and_sets_its_metadata() -> Result<()> {
             })
         };
         let keys = ["-watch-key=first", "-watch-key=second", "-watch-key=third", "-watch-key=fourth"];
-        cluster.provision(NAME, &[&keys[..], mode, &["-node-meta=room:attic", "-node-meta=third:own"]].concat())?;
+        let meta = ["-node-meta=room:attic", "-node-meta=third:own"];
         put("first", "1")?;
         put("fourth", "4")?;
-        let mut command = Command::new(program.path().join("program"));
-        command.arg(cluster.path(&format!("{NAME}.img"))).arg(cluster.network.address(2).to_string());
-        let device = Process::start("the device", command, &cluster.path("log"))?;
+        let device = start_with_page(&cluster, &program, &[&keys[..], mode, &meta].concat())?;
         shows(json!(["1", null, "own", null, "attic"]))?;
         assert!(device.log().contains("own logger 3: "), "{}", device.log());
 
@@ -200,29 +205,20 @@ fn the_first_two_keys_of_a_remote_device_do_not_wait_for_a_heartbeat() -> Result
     let program = compile(&[source("keys.c")], &["posix.c", "sockets.c"])?;
     let cluster = Cluster::secure().start()?;
     let keys = ["-watch-key=first", "-watch-key=second", "-watch-key=third"];
-    cluster.provision(NAME, &[&keys[..], &["-remote", "-heartbeat=15m"]].concat())?;
     let put = |key: &str, value: &str| cluster.request("PUT", &format!("/v1/kv/{key}"), value);
-    let shows = |key: &str, value: &str| {
-        wait::until(key, TIMEOUT, || {
-            let meta = &cluster.get(&format!("/v1/catalog/node/{NAME}"))?["Node"]["Meta"];
-            wait::check(meta[key] == value, || meta.to_string())
-        })
-    };
     put("third", "3")?;
-    let mut command = Command::new(program.path().join("program"));
-    command.arg(cluster.path(&format!("{NAME}.img"))).arg(cluster.network.address(2).to_string());
-    let _device = Process::start("the device", command, &cluster.path("log"))?;
-    shows("third", "3")?;
+    let _device = start_with_page(&cluster, &program, &[&keys[..], &["-remote", "-heartbeat=15m"]].concat())?;
+    node(&cluster).wait_for_meta(&[("third", "3")])?;
     for (key, value) in [("first", "1"), ("second", "2"), ("second", "4"), ("second", "5")] {
         put(key, value)?;
-        shows(key, value)?;
+        node(&cluster).wait_for_meta(&[(key, value)])?;
     }
     Ok(())
 }
 
 #[test]
 #[ignore = "it waits for the next full sync, and for a server's restart"]
-fn a_device_shows_its_problems_and_outlives_a_restart_of_the_server() {
+fn a_device_shows_its_problems_and_outlives_a_restart_of_the_server() -> Result<()> {
     with_trial(|cluster, launch, address| {
         let trial = Trial::start(cluster, launch, address)?;
         let broker = r#"{"Node": "broker", "Address": "127.0.0.9", "Service": {"Service": "mqtt", "Port": 1883}}"#;
@@ -243,12 +239,11 @@ fn a_device_shows_its_problems_and_outlives_a_restart_of_the_server() {
         cluster.request("PUT", "/v1/kv/order", "foreign")?;
         device.says(" 1 unsynced, 1 denied")
     })
-    .unwrap();
 }
 
 #[test]
 #[ignore = "it waits for a minute of uptime"]
-fn a_device_updates_its_uptime_and_notices_that_its_token_is_deleted() {
+fn a_device_updates_its_uptime_and_notices_that_its_token_is_deleted() -> Result<()> {
     with_trial(|cluster, launch, address| {
         let trial = Trial::start(cluster, launch, address)?;
         // If it were deferred like other outputs, the catalog would skip this value.
@@ -264,12 +259,11 @@ fn a_device_updates_its_uptime_and_notices_that_its_token_is_deleted() {
         trial.device.says(" 4 unsynced, 4 denied")?;
         trial.device.says("absent: the servers refuse the token")
     })
-    .unwrap();
 }
 
 #[test]
 #[ignore = "the quick run has no time for a third cluster"]
-fn a_device_runs_the_checks_of_its_page_and_survives_junk() {
+fn a_device_runs_the_checks_of_its_page_and_survives_junk() -> Result<()> {
     with_trial(|cluster, launch, address| {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let target = format!("localhost:{}", listener.local_addr()?.port());
@@ -280,17 +274,14 @@ fn a_device_runs_the_checks_of_its_page_and_survives_junk() {
             { "id": "web", "name": "web", "http": "http://127.0.0.1:1/", "interval": "1s" },
         ] });
         fs::write(cluster.path("kitchen.json"), settings.to_string())?;
-        cluster.run(&["device", "provision", "-cluster=cluster", "-watch-key=order", "-out=page", "kitchen.json"])?;
+        cluster.run("device provision -cluster=cluster -watch-key=order -out=page kitchen.json")?;
         let mut device = Device::start(launch, &fs::read(cluster.path("page"))?, &[])?;
         device.says("settings: web was refused")?;
         device.says("settings: board was refused: the check ID board is reserved")?;
-        wait::until("the open port", TIMEOUT, || cluster.shows_check(NAME, "door", "passing"))?;
+        node(cluster).wait_for_check("door", "passing")?;
         let meta = &cluster.get(&format!("/v1/catalog/node/{NAME}"))?["Node"]["Meta"];
         wait::check(meta["room"] == "Küche" && meta["board"].is_string(), || meta.to_string())?;
-        wait::until("the probe", TIMEOUT, || {
-            let checks = cluster.get(&format!("/v1/health/node/{NAME}"))?.to_string();
-            wait::check(checks.contains("no lictor_check with this ID"), || checks)
-        })?;
+        node(cluster).wait_for_output("probe", "no lictor_check with this ID")?;
 
         let (mut rng, sender) = (Rng::from_seed(&[65; 32]), UdpSocket::bind("127.0.0.1:0")?);
         for round in 0..300 {
@@ -301,12 +292,10 @@ fn a_device_runs_the_checks_of_its_page_and_survives_junk() {
             let _ = stream.map(|stream| stream?.write_all(&junk));
         }
         drop(listener);
-        wait::until("the closed port", TIMEOUT, || cluster.shows_check(NAME, "door", "critical"))?;
+        node(cluster).wait_for_check("door", "critical")?;
         cluster.request("PUT", "/v1/kv/order", "leave")?;
-        let status = device.process.wait(TIMEOUT)?;
-        wait::check(status.success(), || format!("{status}: {}", device.process.log()))
+        device.ends_well()
     })
-    .unwrap();
 }
 
 /// The program `storage.c` in a secure cluster. Its `save` works, hangs or fails on command.
@@ -322,14 +311,11 @@ impl Storage {
     fn start() -> Result<Self> {
         let folder = compile(&[source("storage.c")], &["posix.c", "sockets.c"])?;
         // The device must never count as failed while it hangs, because `keyring` skips such members.
-        let mut cluster = Cluster::secure().settings(json!({ "gossip_lan": { "suspicion_mult": 1000 } })).start()?;
-        let page = cluster.provision(NAME, &[])?;
+        let cluster = Cluster::secure().settings(json!({ "gossip_lan": { "suspicion_mult": 1000 } })).start()?;
+        let device = start_with_page(&cluster, &folder, &[])?;
+        let page = fs::read(cluster.path(&format!("{NAME}.img")))?;
         let first_key = STANDARD.encode(Settings::decode(&page)?.keys[0]);
-        let mut command = Command::new(folder.path().join("program"));
-        command.arg(cluster.path(&format!("{NAME}.img"))).arg(cluster.network.address(2).to_string());
-        command.current_dir(folder.path());
-        let device = Process::start("the device", command, &folder.path().join("log"))?;
-        wait::until("the device", TIMEOUT, || cluster.shows_check(NAME, "board", "passing"))?;
+        node(&cluster).wait_for_check("board", "passing")?;
         Ok(Storage { _device: device, cluster, folder, first_key })
     }
 
@@ -392,16 +378,16 @@ fn a_removed_key_is_gone_also_if_a_failed_save_has_stored_it() {
 /// Consul 1.8.7 has no channel. With `require_channel`, the device must not fall back to plain text.
 #[test]
 #[ignore = "it waits until the device reports its problem"]
-fn a_device_that_requires_the_channel_does_not_call_consul() {
-    let program = compile(&[source("requires.c")], &["posix.c", "sockets.c"]).unwrap();
-    let consul = c_device::start_consul().unwrap();
+fn a_device_that_requires_the_channel_does_not_call_consul() -> Result<()> {
+    let program = compile(&[source("requires.c")], &["posix.c", "sockets.c"])?;
+    let consul = c_device::consul().start_server()?;
     let mut command = valgrind(&program);
     command.args([consul.network.address(2).to_string(), consul.gossip().to_string()]).arg(KEY);
-    let _device = Process::start("the device", command, &program.path().join("log")).unwrap();
+    let _device = Process::start("the device", command, &program.path().join("log"))?;
     wait::until("its problem", TIMEOUT, || {
         let members = consul.http.get("/v1/agent/members")?.to_string();
         wait::check(members.contains(r#""sync":"no-channel""#), || members)
-    })
-    .unwrap();
+    })?;
     assert!(consul.shows_service(NAME, "thermo").is_err());
+    Ok(())
 }

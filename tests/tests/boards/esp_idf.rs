@@ -12,7 +12,8 @@ use std::{
 use agent_embedded::provision::Ports;
 use agent_tests::{
     Result,
-    c_device::{NAME, TIMEOUT, run, source},
+    c_device::{NAME, TIMEOUT, source},
+    cli::output,
     cluster::Cluster,
     process::Process,
     sdk::{self, ARCHIVE, Partition, Project, Thermo, WIFI_PASSWORD},
@@ -66,7 +67,7 @@ fn build() -> Result<Project> {
     let files = fs::read_dir(&component)?.flatten().map(|file| file.path());
     cc.args(files.filter(|file| file.extension() == Some("c".as_ref()))).arg(component.join("port/sockets.c"));
     cc.arg(project.path(ARCHIVE).join(format!("lib/linux-{}/liblictor.a", std::env::consts::ARCH)));
-    run(cc.current_dir(project.path("")))?;
+    output(cc.current_dir(project.path("")))?;
     Ok(project)
 }
 
@@ -105,12 +106,12 @@ fn flashed(partitions: &[Partition]) -> Result<TempDir> {
 fn provisioned(cluster: &Cluster, settings: &Value) -> Result<TempDir> {
     fs::write(cluster.path("kitchen.json"), settings.to_string())?;
     fs::write(cluster.path("password"), WIFI_PASSWORD)?;
-    let flags = ["-cluster=cluster", "-wifi-password-file=password", "-watch-key=thermo/limit", "-out=page"];
-    cluster.run(&[&["device", "provision"], &flags[..], &["kitchen.json"]].concat())?;
+    let flags = "-cluster=cluster -wifi-password-file=password -watch-key=thermo/limit -out=page";
+    cluster.run(&format!("device provision {flags} kitchen.json"))?;
     let folder = flashed(&partitions()?)?;
-    let mut flash = cluster.command(&["device", "flash", "-chip=esp32c3", "-partition=lictor", "-settings=page"]);
-    sdk::use_flash_tools(flash.arg("-port=/dev/null"), folder.path())?;
-    run(&mut flash)?;
+    let mut flash = cluster.command("device flash -chip=esp32c3 -partition=lictor -settings=page -port=/dev/null");
+    sdk::use_flash_tools(&mut flash, folder.path())?;
+    output(&mut flash)?;
     Ok(folder)
 }
 
@@ -120,17 +121,13 @@ fn start(board: &Path, lease: IpAddr, environment: &[(&str, &str)]) -> Result<Pr
     Process::start("the board", program, &board.join("log"))
 }
 
-fn says(board: &Process, words: &str) -> Result<()> {
-    wait::until(words, TIMEOUT, || wait::check(board.log().contains(words), || board.log()))
-}
-
 fn joins_and_obeys(flags: &[&str]) -> Result<()> {
     let cluster = Cluster::set_up().start()?;
-    let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let thermo = Thermo::on_next_host(&cluster);
     let folder = flashed(&partitions()?)?;
     let line = PROJECT.command("lictor device setup")?;
     let setup = PROJECT.start_setup(&cluster, line, &[flags, &["-port=/dev/null"]].concat(), folder.path())?;
-    wait::until("the settings", TIMEOUT, || wait::check(setup.log().contains("Waiting until"), || setup.log()))?;
+    setup.wait_for_log("Waiting until", TIMEOUT)?;
     let board = start(folder.path(), thermo.address, &[])?;
     thermo.was_added_by(setup)?;
     thermo.has_started("1 power-on")?;
@@ -138,7 +135,7 @@ fn joins_and_obeys(flags: &[&str]) -> Result<()> {
 
     thermo.obeys(&["identify", "-duration=1s"])?;
     for words in ["GPIO 8 is 1", "GPIO 8 is 0", "GPIO 8 is an input"] {
-        says(&board, words)?;
+        board.wait_for_log(words, TIMEOUT)?;
     }
     cluster.manage(&["device", "restart", NAME])?;
     thermo.has_started("2 requested")?;
@@ -151,29 +148,29 @@ fn joins_and_obeys(flags: &[&str]) -> Result<()> {
 }
 
 #[test]
-fn the_project_joins_and_obeys() {
-    joins_and_obeys(&[]).unwrap();
+fn the_project_joins_and_obeys() -> Result<()> {
+    joins_and_obeys(&[])
 }
 
 #[test]
 #[ignore = "the quick run has no time for a second cluster"]
-fn the_project_joins_and_obeys_as_a_remote_board() {
-    joins_and_obeys(&["-remote"]).unwrap();
+fn the_project_joins_and_obeys_as_a_remote_board() -> Result<()> {
+    joins_and_obeys(&["-remote"])
 }
 
 #[test]
 #[ignore = "it restarts the board five times"]
 fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()> {
     let cluster = Cluster::secure().start()?;
-    let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let thermo = Thermo::on_next_host(&cluster);
     let network = json!({ "address": format!("{}/9", thermo.address), "gateway": "127.0.0.3", "dns": "127.0.0.4" });
     let settings = json!({ "name": NAME, "wifi": "home", "country": "DE", "network": network });
     let folder = provisioned(&cluster, &settings)?;
 
-    let unused = cluster.network.address(3);
+    let unused = cluster.network.address(cluster.next_host());
     let board = start(folder.path(), unused, &[])?;
     thermo.has_started("1 power-on")?;
-    says(&board, "netmask 255.128.0.0\ngateway 127.0.0.3\nname server 127.0.0.4\ncountry DE\n")?;
+    board.wait_for_log("netmask 255.128.0.0\ngateway 127.0.0.3\nname server 127.0.0.4\ncountry DE\n", TIMEOUT)?;
     drop(board);
     for (reset, version, reported) in [
         (SOFTWARE, "1", "2 software"),
@@ -192,11 +189,11 @@ fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()
 #[ignore = "the quick run has no time for a second cluster"]
 fn a_board_joins_after_a_refused_country_and_a_port_in_use() -> Result<()> {
     let cluster = Cluster::secure().start()?;
-    let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let thermo = Thermo::on_next_host(&cluster);
     let folder = provisioned(&cluster, &json!({ "name": NAME, "wifi": "home", "country": "UK" }))?;
     let occupant = TcpListener::bind((thermo.address, Ports::default().gossip))?;
     let board = start(folder.path(), thermo.address, &[])?;
-    says(&board, "cannot listen on port")?;
+    board.wait_for_log("cannot listen on port", TIMEOUT)?;
     drop(occupant);
     thermo.has_started("1 power-on")?;
     thermo.has_logged(&["WARN lictor-wifi: ESP-IDF refuses the country UK"])

@@ -13,7 +13,8 @@ use std::{
 use agent_embedded::provision::{MAX_IMAGE, Ports, Settings};
 use agent_tests::{
     Result,
-    c_device::{NAME, TIMEOUT, run},
+    c_device::{NAME, TIMEOUT},
+    cli::{Outcome, has, is_refused, output},
     cluster::Cluster,
     http::{list, text},
     peers::root,
@@ -38,12 +39,11 @@ impl Device {
     /// Skips the test if this machine cannot install ESPHome.
     fn new(processor: Option<&str>) -> Result<Self> {
         let folder = root().join("target/esphome");
-        let output = Command::new("bash").arg(root().join("tests/esphome.sh")).arg(&folder).output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        if output.status.code() == Some(2) {
-            skip::test(said.lines().last().unwrap_or_default());
+        let installed = Outcome::of(Command::new("bash").arg(root().join("tests/esphome.sh")).arg(&folder))?;
+        if installed.code == 2 {
+            skip::test(installed.err.lines().last().unwrap_or_default());
         }
-        wait::check(output.status.success(), || said.to_string())?;
+        installed.success()?;
         let project = Project::new("esphome.md", processor)?;
         fs::write(project.path("secrets.yaml"), "wifi_ssid: home\nwifi_password: twelve hens\nota_password: seven\n")?;
         Ok(Device { project, esphome: folder.join("bin/esphome") })
@@ -61,12 +61,14 @@ impl Device {
         self.compile_text(thermo, &[&host, self.project.files("yaml")[1]].concat())
     }
 
-    /// Builds `config`, which ends with options of the component, with the settings of `thermo`.
+    /// Builds and installs `config`, which ends with options of the component, with the settings of `thermo`.
     fn compile_text(&self, thermo: &Thermo<'_>, config: &str) -> Result<()> {
         let image = thermo.cluster.path(&format!("{}.img", thermo.name));
         let options = format!("  settings: {}\n  address: {}\n", image.display(), thermo.address);
         fs::write(self.project.path(YAML), [config, &options].concat())?;
-        run(&mut self.command(&["compile"])).map(drop)
+        output(&mut self.command(&["compile"]))?;
+        fs::copy(self.project.path(PROGRAM), self.project.path("installed"))?;
+        Ok(())
     }
 
     /// Starts the copy of the program that stands for the device's flash.
@@ -90,12 +92,10 @@ impl Device {
     /// Runs `device restart`, and starts the program again when that has ended it.
     fn restart(&self, thermo: &Thermo<'_>, program: &mut Process) -> Result<()> {
         thread::scope(|scope| {
-            let restart = || thermo.cluster.manage(&["device", "restart", thermo.name]).map_err(|why| why.to_string());
-            let command = scope.spawn(restart);
+            let command = scope.spawn(|| thermo.cluster.manage(&["device", "restart", thermo.name]));
             program.wait(TIMEOUT)?;
             *program = self.start()?;
-            command.join().map_err(|_| "the command's thread has panicked")??;
-            Ok(())
+            command.join().map_err(|_| "the command's thread has panicked")?.map(drop)
         })
     }
 
@@ -126,10 +126,9 @@ fn the_device_joins_gossiping_and_remote_and_an_update_is_no_outage() -> Result<
     let device = Device::new(None)?;
     let cluster = Cluster::set_up().start()?;
     let port = ports::spare()?;
-    let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let kitchen = Thermo::on_next_host(&cluster);
     cluster.provision(NAME, &["-watch-key=thermo/limit"])?;
     device.compile(&kitchen, port)?;
-    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
     let mut program = device.start()?;
     kitchen.has_started("1 unknown")?;
 
@@ -151,7 +150,6 @@ fn the_device_joins_gossiping_and_remote_and_an_update_is_no_outage() -> Result<
     let hall = Thermo { name: "hall", ..kitchen };
     cluster.provision(hall.name, &["-watch-key=thermo/limit", "-remote"])?;
     device.compile(&hall, port)?;
-    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
     let mut program = device.start()?;
     hall.has_started("4 unknown")?;
     device.does_everything(&hall, &mut program, 5)
@@ -161,23 +159,19 @@ fn the_device_joins_gossiping_and_remote_and_an_update_is_no_outage() -> Result<
 fn the_device_waits_for_its_port_and_does_not_pass_before_the_first_reading() -> Result<()> {
     let device = Device::new(None)?;
     let cluster = Cluster::secure().start()?;
-    let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let kitchen = Thermo::on_next_host(&cluster);
     cluster.provision(NAME, &["-watch-key=thermo/limit"])?;
     let silent = device.project.files("yaml")[1].replace("return 21;", "return {};");
     device.compile_text(&kitchen, &format!("esphome:\n  name: thermo\nhost:\nlogger:\n{silent}"))?;
-    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
 
     let occupant = TcpListener::bind((kitchen.address, Ports::default().gossip))?;
     let program = device.start()?;
-    let says =
-        |words: &str| wait::until(words, TIMEOUT, || wait::check(program.log().contains(words), || program.log()));
-    says("cannot listen on port")?;
+    program.wait_for_log("cannot listen on port", TIMEOUT)?;
     drop(occupant);
-    says("the limit is 60")?;
-    let is_critical = || cluster.shows_check(NAME, "heat", "critical");
-    wait::until("the check", TIMEOUT, is_critical)?;
+    program.wait_for_log("the limit is 60", TIMEOUT)?;
+    kitchen.node().wait_for_check("heat", "critical")?;
     // The check runs twice in this time.
-    wait::holds("the missing result", Duration::from_secs(10), is_critical)
+    wait::holds("the missing result", Duration::from_secs(10), || cluster.shows_check(NAME, "heat", "critical"))
 }
 
 /// The key `fault` breaks this device. The check `early` could only pass while that key has not arrived.
@@ -221,7 +215,7 @@ lictor:
 fn silent_sensors_and_a_hung_main_loop_do_not_pass_and_the_longest_entries_fit() -> Result<()> {
     let device = Device::new(None)?;
     let cluster = Cluster::secure().start()?;
-    let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let kitchen = Thermo::on_next_host(&cluster);
     let names: Vec<String> = (0..13).map(|number| format!("{number:x>63}")).collect();
     let tags = (0..8).map(|number| format!("{number:t>16}")).collect::<Vec<_>>().join(", ");
     let mut config = FAULTY.replace("ARCHIVE", ARCHIVE);
@@ -233,15 +227,8 @@ fn silent_sensors_and_a_hung_main_loop_do_not_pass_and_the_longest_entries_fit()
     }
     cluster.provision(NAME, &flags.iter().map(String::as_str).collect::<Vec<_>>())?;
     device.compile_text(&kitchen, &config)?;
-    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
     let cause = |fault: &str| cluster.request("PUT", "/v1/kv/fault", fault).map(drop);
-    let shows = |check: &str, status: &str| wait::until(check, TIMEOUT, || cluster.shows_check(NAME, check, status));
-    let has_started = |start: &str| {
-        wait::until(start, TIMEOUT, || {
-            let meta = &cluster.get(&format!("/v1/catalog/node/{NAME}"))?["Node"]["Meta"];
-            wait::check(text(meta, "lictor-start") == start, || meta.to_string())
-        })
-    };
+    let shows = |check: &str, status: &str| kitchen.node().wait_for_check(check, status);
 
     cause("none")?;
     let mut program = device.start()?;
@@ -250,8 +237,7 @@ fn silent_sensors_and_a_hung_main_loop_do_not_pass_and_the_longest_entries_fit()
     names.iter().try_for_each(|name| shows(name, "passing"))?;
     // Its interval is long, so it would still have a result from before the key.
     cluster.shows_check(NAME, "early", "critical")?;
-    let checks = cluster.get(&format!("/v1/health/node/{NAME}"))?.to_string();
-    assert!(checks.contains("has_key is on"), "{checks}");
+    has(&kitchen.node().check("early")?.to_string(), "has_key is on")?;
 
     cause("unplug")?;
     shows("unplugged", "critical")?;
@@ -265,20 +251,19 @@ fn silent_sensors_and_a_hung_main_loop_do_not_pass_and_the_longest_entries_fit()
     cause("hang")?;
     assert!(!program.wait(TIMEOUT)?.success());
     program = device.start()?;
-    has_started("2 watchdog")?;
+    kitchen.node().wait_for_meta(&[("lictor-start", "2 watchdog")])?;
     wait::until("the next hang", TIMEOUT, || kitchen.has_logged(&["hanging"]))?;
     cause("none")?;
     device.restart(&kitchen, &mut program)?;
-    has_started("3 requested")?;
+    kitchen.node().wait_for_meta(&[("lictor-start", "3 requested")])?;
 
     program.kill()?;
     cluster.run(&["device", "remove", "-cluster=cluster", NAME])?;
     let hall = Thermo { name: "hall", ..kitchen };
     cluster.provision(hall.name, &["-remote"])?;
     device.compile_text(&hall, &FAULTY.replace("ARCHIVE", ARCHIVE).replace("  services:\n", ""))?;
-    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
     let _program = device.start()?;
-    wait::until("the warning about the key", TIMEOUT, || cluster.shows_check(hall.name, "steady", "warning"))
+    hall.node().wait_for_check("steady", "warning")
 }
 
 /// Each sensor alternates between 21 and 22, and reads 85 while the key `fault` exists.
@@ -321,7 +306,7 @@ fn a_sensor_is_critical_only_while_a_filter_rejects_its_readings() -> Result<()>
     const MAX_AGE: Duration = Duration::from_secs(5);
     let device = Device::new(None)?;
     let cluster = Cluster::secure().start()?;
-    let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let kitchen = Thermo::on_next_host(&cluster);
     let all = [&REJECTING[..], &ACCEPTING].concat();
     let (mut sensors, mut checks) = (String::new(), String::new());
     for (name, filters) in &all {
@@ -331,7 +316,6 @@ fn a_sensor_is_critical_only_while_a_filter_rejects_its_readings() -> Result<()>
     }
     cluster.provision(NAME, &["-watch-key=fault"])?;
     device.compile_text(&kitchen, &(FILTERED.replace("ARCHIVE", ARCHIVE).replace("SENSORS", &sensors) + &checks))?;
-    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
     let show = |sensors: &[(&str, &str)], status: &str| {
         sensors.iter().try_for_each(|(name, _)| cluster.shows_check(NAME, name, status))
     };
@@ -357,16 +341,15 @@ fn an_esp32_gets_a_partition_and_each_mistake_its_error() -> Result<()> {
     let project = &device.project;
     let page = project.files("yaml").concat();
     fs::write(project.path(YAML), &page)?;
-    run(&mut device.command(&["compile", "--only-generate"]))?;
+    output(&mut device.command(&["compile", "--only-generate"]))?;
     let generated = |name: &str| fs::read_to_string(project.path(".esphome/build/thermo").join(name));
     assert!(generated("partitions.csv")?.contains("lictor, data, undefined, , 0x1000"));
     assert!(generated("src/idf_component.yml")?.contains(&format!("{ARCHIVE}/esp-idf/lictor")));
     assert!(!generated("src/main.cpp")?.contains("set_settings"));
     assert!(!generated("src/main.cpp")?.contains("WIFI_POWER_SAVE_LIGHT"));
 
-    let shown = device.command(&["config"]).output()?;
-    assert!(shown.status.success());
-    assert!(!String::from_utf8_lossy(&shown.stderr).contains("Field 'key'"));
+    let shown = Outcome::of(&mut device.command(&["config"]))?.success()?;
+    assert!(!shown.err.contains("Field 'key'"));
 
     let mut image = [0; MAX_IMAGE];
     let len = Settings::default().encode(&mut image)?;
@@ -402,7 +385,7 @@ fn an_esp32_gets_a_partition_and_each_mistake_its_error() -> Result<()> {
     ] {
         assert!(page.contains(right), "{right}");
         fs::write(project.path(YAML), page.replace(right, wrong))?;
-        let said = run(&mut device.command(&["config"])).expect_err(wrong).to_string();
+        let said = output(&mut device.command(&["config"])).expect_err(wrong).to_string();
         assert!(said.contains("Failed config"), "{said}");
         assert!(said.contains(error), "{said}");
     }
@@ -419,15 +402,9 @@ fn an_unsuitable_network_gets_a_warning_or_an_error() -> Result<()> {
         fs::write(device.project.path(YAML), [start, network, device.project.files("yaml")[1]].join("\n"))?;
         Ok(device.command(&["config"]))
     };
-    let warnings = |network: &str| -> Result<String> {
-        let output = validate(network)?.output()?;
-        wait::check(output.status.success(), || format!("{output:?}"))?;
-        Ok(String::from_utf8(output.stderr)?)
-    };
+    let warnings = |network: &str| Result::Ok(Outcome::of(&mut validate(network)?)?.success()?.err);
     assert!(!warnings("wifi: {ssid: home, power_save_mode: none}")?.contains("Lictor"));
     assert!(warnings("wifi: {ssid: home}")?.contains("add 'power_save_mode: none'"));
     assert!(warnings(ETHERNET)?.contains("only pseudo-random numbers"));
-    let error = run(&mut validate(THREAD)?).unwrap_err().to_string();
-    assert!(error.contains("Lictor needs IPv4"), "{error}");
-    Ok(())
+    is_refused(output(&mut validate(THREAD)?), "Lictor needs IPv4")
 }

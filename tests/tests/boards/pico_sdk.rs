@@ -1,21 +1,14 @@
 //! The project of `docs/pico-sdk.md`, built with Debian's Pico SDK, on an emulated W5500-EVB-Pico.
 
-use std::{
-    fs,
-    path::PathBuf,
-    process::Command,
-    sync::{LazyLock, mpsc},
-    thread,
-    time::Duration,
-};
+use std::{fs, path::PathBuf, process::Command, sync::LazyLock, time::Duration};
 
 use agent_tests::{
     Result,
-    c_device::{KEY, TIMEOUT, run, source},
+    c_device::{TIMEOUT, rotate_the_key, source},
+    cli::{is_refused, output},
     cluster::Cluster,
-    ether::Switch,
-    gateway::Gateway,
-    http::list,
+    faults::Load,
+    hardware::ota::NUMBER,
     peers::root,
     pico::{self, Pico},
     sdk::{Project, Thermo},
@@ -23,8 +16,6 @@ use agent_tests::{
 };
 use serde_json::json;
 
-/// The last byte of the board's MAC address.
-const NUMBER: u8 = 5;
 /// The host number of the gateway's router.
 const ROUTER: u8 = 126;
 const FIRMWARE: &str = "build/thermo.elf";
@@ -32,9 +23,9 @@ const FIRMWARE: &str = "build/thermo.elf";
 /// The folder with the Pico SDK and lwIP.
 static SOURCES: LazyLock<PathBuf> = LazyLock::new(|| {
     let folder = root().join("target/c/sources");
-    run(Command::new("bash").arg(source("sources.sh")).arg(&folder)).expect("lwIP is downloaded");
+    output(Command::new("bash").arg(source("sources.sh")).arg(&folder)).expect("lwIP is downloaded");
     let mut sdk = Command::new("bash");
-    run(sdk.arg(root().join("tests/peers.sh")).arg(&folder).arg("pico-sdk")).expect("the Pico SDK is downloaded");
+    output(sdk.arg(root().join("tests/peers.sh")).arg(&folder).arg("pico-sdk")).expect("the Pico SDK is downloaded");
     folder
 });
 
@@ -51,17 +42,15 @@ fn build(project: &Project, board: &str) -> Result<()> {
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(project.command(words)?.replace("pico_w", board)).current_dir(project.path(""));
         shell.env("PICO_SDK_PATH", SOURCES.join("pico-sdk")).env("PICO_LWIP_PATH", SOURCES.join("lwip"));
-        run(shell.env("CFLAGS", format!("-Wall -Werror -include {}", source("board/route.h").display())))?;
+        output(shell.env("CFLAGS", format!("-Wall -Werror -include {}", source("board/route.h").display())))?;
     }
     Ok(())
 }
 
-/// A cluster, the board's network, and the drive that the board shows while BOOTSEL is held.
+/// A project, its cluster, and the drive that the board shows while BOOTSEL is held.
 struct Desk {
     project: Project,
     cluster: Cluster,
-    switch: Switch,
-    gateway: Gateway,
 }
 
 impl Desk {
@@ -70,12 +59,10 @@ impl Desk {
         pico::install()?;
         build(&project, "pico")?;
         // The emulator needs seconds for a handshake, in which the board answers no probe.
-        let cluster = Cluster::set_up().settings(json!({ "gossip_lan": { "suspicion_mult": 60 } })).start()?;
-        let switch = Switch::new(3);
-        let gateway = Gateway::new(&switch, &cluster.network)?;
+        let cluster = Cluster::set_up().settings(json!({ "gossip_lan": { "suspicion_mult": 60 } })).router().start()?;
         // lwIP counts leases in minutes.
-        gateway.set_lease(Duration::from_secs(3600));
-        Ok(Desk { project, cluster, switch, gateway })
+        cluster.router().gateway.set_lease(Duration::from_secs(3600));
+        Ok(Desk { project, cluster })
     }
 
     /// Runs the page's `device setup` with these words, and gives `copy` the file that it writes to the drive.
@@ -86,14 +73,21 @@ impl Desk {
         let line = self.project.command(words)?.replace(" -wifi=home", "");
         let port = format!("-port={}", drive.display());
         let setup = self.project.start_setup(&self.cluster, &line, &[flags, &[&port]].concat(), &drive)?;
-        wait::until("the copy", TIMEOUT, || wait::check(setup.log().contains("Waiting until"), || setup.log()))?;
+        setup.wait_for_log("Waiting until", TIMEOUT)?;
         let board = copy(&fs::read(drive.join("lictor.uf2"))?)?;
-        self.thermo(name, NUMBER).was_added_by(setup)?;
+        self.thermo(name).was_added_by(setup)?;
         Ok(board)
     }
 
-    fn thermo<'a>(&'a self, name: &'a str, host: u8) -> Thermo<'a> {
-        Thermo { cluster: &self.cluster, name, address: self.gateway.address_of(host).into() }
+    /// Adds a new board as `kitchen`, with the project's firmware.
+    fn add_kitchen(&self) -> Result<Pico> {
+        self.add("-firmware=", &[], "kitchen", |uf2| {
+            Pico::start_with_sdk(&self.project.path(FIRMWARE), NUMBER, self.cluster.router().plug(NUMBER)?, uf2)
+        })
+    }
+
+    fn thermo<'a>(&'a self, name: &'a str) -> Thermo<'a> {
+        Thermo { cluster: &self.cluster, name, address: self.cluster.router().address_of(NUMBER).into() }
     }
 }
 
@@ -109,20 +103,6 @@ fn does_everything(thermo: &Thermo<'_>, board: &Pico, start: u32) -> Result<()> 
     thermo.has_logged(&["INFO the limit is 20", "-- reset --"])
 }
 
-fn rotate_the_key(cluster: &Cluster) -> Result<()> {
-    let rings = wait::until("the keys", TIMEOUT, || cluster.get("/v1/operator/keyring"))?;
-    let old = rings[0]["Keys"].as_object().and_then(|keys| keys.keys().next()).ok_or("there is no key")?;
-    for (action, key) in [("install", KEY), ("use", KEY), ("remove", old)] {
-        wait::until(action, TIMEOUT, || {
-            cluster.manage(&["keyring", &format!("-{action}={key}")])?;
-            // The command also succeeds without the board, if a busy machine has made it seem failed.
-            let rings = cluster.get("/v1/operator/keyring")?;
-            wait::check(list(&rings).iter().any(|ring| ring["Keys"][KEY] == 2), || rings.to_string())
-        })?;
-    }
-    Ok(())
-}
-
 #[test]
 fn a_slow_main_loop_keeps_up_with_broadcasts() -> Result<()> {
     const RUN: &str = "return lictor_pico_run(NULL, started);";
@@ -134,30 +114,26 @@ fn a_slow_main_loop_keeps_up_with_broadcasts() -> Result<()> {
     assert!(main.contains(RUN));
     fs::write(project.path("main.c"), main.replace(RUN, OWN_LOOP))?;
     let desk = Desk::new(project)?;
-    let (_, neighbour) = desk.switch.plug()?;
-    let (_running, ended) = mpsc::channel::<()>();
-    thread::spawn(move || {
-        // It has the type for local experiments, and is long so that few of them fill the chip's buffer.
-        let frame = [&[0xff; 6][..], &[2, 0, 0, 0, 0, 99], &[0x88, 0xb5], &[0; 500]].concat();
-        while ended.recv_timeout(PAUSE) == Err(mpsc::RecvTimeoutError::Timeout) && neighbour.send(&frame).is_ok() {}
-    });
-    let start = |uf2: &[u8]| Pico::start_with_sdk(&desk.project.path(FIRMWARE), NUMBER, desk.switch.plug()?.1, uf2);
-    let _board = desk.add("-firmware=", &[], "kitchen", start)?;
-    desk.thermo("kitchen", NUMBER).follows_its_key()
+    let (_, neighbour) = desk.cluster.router().switch.plug()?;
+    // It has the type for local experiments, and is long so that few of them fill the chip's buffer.
+    let frame = [&[0xff; 6][..], &[2, 0, 0, 0, 0, 99], &[0x88, 0xb5], &[0; 500]].concat();
+    let mut broadcasts = Load::start("broadcasts", PAUSE, move |_| Ok(neighbour.send(&frame).map(drop)?));
+    let _board = desk.add_kitchen()?;
+    desk.thermo("kitchen").follows_its_key()?;
+    broadcasts.stop()
 }
 
 #[test]
 fn one_firmware_joins_gossiping_remote_and_with_a_static_address() -> Result<()> {
     let desk = Desk::new(write_project()?)?;
-    let Desk { project, cluster, gateway, .. } = &desk;
+    let Desk { project, cluster } = &desk;
 
     let mut with_wifi = project.start_setup(cluster, project.command("-firmware=")?, &[], &project.path(""))?;
     assert!(!with_wifi.wait(TIMEOUT)?.success());
     assert!(with_wifi.log().contains("this firmware uses Ethernet"), "{}", with_wifi.log());
 
-    let start = |uf2: &[u8]| Pico::start_with_sdk(&project.path(FIRMWARE), NUMBER, desk.switch.plug()?.1, uf2);
-    let mut board = desk.add("-firmware=", &[], "kitchen", start)?;
-    let kitchen = desk.thermo("kitchen", NUMBER);
+    let mut board = desk.add_kitchen()?;
+    let kitchen = desk.thermo("kitchen");
     does_everything(&kitchen, &board, 1)?;
     rotate_the_key(cluster)?;
     board.power_off()?;
@@ -167,37 +143,23 @@ fn one_firmware_joins_gossiping_remote_and_with_a_static_address() -> Result<()>
     kitchen.follows_its_key()?;
 
     board.power_off()?;
-    cluster.run(&["device", "remove", "-cluster=cluster", "kitchen"])?;
+    cluster.run("device remove -cluster=cluster kitchen")?;
     desk.add("-address=", &["-remote"], "hall", |uf2| {
         wait::check(uf2.len() == 16 * 512, || "it has more than one sector".into())?;
         board.copy_to_drive(uf2)
     })?;
-    does_everything(&desk.thermo("hall", NUMBER), &board, 4)?;
+    does_everything(&desk.thermo("hall"), &board, 4)?;
 
     board.power_off()?;
-    cluster.run(&["device", "remove", "-cluster=cluster", "hall"])?;
+    cluster.run("device remove -cluster=cluster hall")?;
     // The router only serves an address that it has leased before. From now on, DHCP would give another one.
-    let attic = desk.thermo("attic", NUMBER);
-    gateway.renumber(NUMBER, 100);
+    let attic = desk.thermo("attic");
+    cluster.router().gateway.renumber(NUMBER, 100);
     let network = json!({ "address": format!("{}/26", attic.address), "gateway": cluster.network.address(ROUTER) });
     let settings = json!({ "name": attic.name, "network": network });
     fs::write(cluster.path("attic.json"), settings.to_string())?;
-    cluster.run(&[
-        "device",
-        "provision",
-        "-cluster=cluster",
-        "-watch-key=thermo/limit",
-        "-out=attic.img",
-        "attic.json",
-    ])?;
-    cluster.run(&[
-        "device",
-        "flash",
-        "-chip=rp2040",
-        "-address=0x101ff000",
-        "-settings=attic.img",
-        "-uf2=attic.uf2",
-    ])?;
+    cluster.run("device provision -cluster=cluster -watch-key=thermo/limit -out=attic.img attic.json")?;
+    cluster.run("device flash -chip=rp2040 -address=0x101ff000 -settings=attic.img -uf2=attic.uf2")?;
     board.copy_to_drive(&fs::read(cluster.path("attic.uf2"))?)?;
     attic.is_in_dns()
 }
@@ -234,9 +196,8 @@ fn a_board_with_a_watchdog_knows_why_it_has_restarted() -> Result<()> {
     let main = files[1].replace("started", "started_with_faults");
     fs::write(project.path("main.c"), [callbacks, FAULTS, &main].concat())?;
     let desk = Desk::new(project)?;
-    let start = |uf2: &[u8]| Pico::start_with_sdk(&desk.project.path(FIRMWARE), NUMBER, desk.switch.plug()?.1, uf2);
-    let _board = desk.add("-firmware=", &[], "kitchen", start)?;
-    let kitchen = desk.thermo("kitchen", NUMBER);
+    let _board = desk.add_kitchen()?;
+    let kitchen = desk.thermo("kitchen");
     kitchen.has_started("1 power-on")?;
 
     desk.cluster.manage(&["device", "restart", kitchen.name])?;
@@ -269,9 +230,8 @@ fn a_board_joins_after_its_port_was_in_use() -> Result<()> {
     let (callbacks, _) = project.files("c")[0].split_once("int main").ok_or("the page has no main")?;
     fs::write(project.path("main.c"), [callbacks, PORT_IN_USE].concat())?;
     let desk = Desk::new(project)?;
-    let start = |uf2: &[u8]| Pico::start_with_sdk(&desk.project.path(FIRMWARE), NUMBER, desk.switch.plug()?.1, uf2);
-    let _board = desk.add("-firmware=", &[], "kitchen", start)?;
-    desk.thermo("kitchen", NUMBER).has_logged(&["cannot listen on port 8301"])
+    let _board = desk.add_kitchen()?;
+    desk.thermo("kitchen").has_logged(&["cannot listen on port 8301"])
 }
 
 /// Debian's SDK lacks the driver of the Wi-Fi chip.
@@ -280,8 +240,7 @@ fn what_cannot_work_stops_the_build_with_its_reason() -> Result<()> {
     // For that chip, the SDK would download picotool.
     const PICO_2: &str = "pico2 -DPICO_NO_PICOTOOL=1";
     for (board, reason) in [(PICO_2, "works on the RP2040"), ("pico_w", "cyw43-driver or PICO_CYW43_DRIVER_PATH")] {
-        let error = build(&write_project()?, board).unwrap_err().to_string();
-        assert!(error.contains(reason), "{error}");
+        is_refused(build(&write_project()?, board), reason)?;
     }
     Ok(())
 }
@@ -301,8 +260,7 @@ fn btstack_cannot_share_a_sector_with_the_library() -> Result<()> {
         build(&project, "pico")
     };
     for overlapping in ["", "PICO_FLASH_BANK_STORAGE_OFFSET=0x1fc000"] {
-        let error = build_with(overlapping).unwrap_err().to_string();
-        assert!(error.contains("BTstack would erase the settings"), "{error}");
+        is_refused(build_with(overlapping), "BTstack would erase the settings")?;
     }
     build_with("PICO_FLASH_BANK_STORAGE_OFFSET=0x1fb000")?;
     build_with("LICTOR_PICO_SETTINGS=0x1fd000")
