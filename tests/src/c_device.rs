@@ -11,10 +11,9 @@ use std::{
 
 use serde_json::json;
 
-pub use crate::cli::output as run;
 use crate::{
     Result,
-    cli::{has, is_refused},
+    cli::{has, is_refused, output},
     cluster::{Builder, Cluster, Node, Status},
     dns::{self, Record, RecordType},
     http::list,
@@ -56,7 +55,7 @@ pub fn check_symbols(archive: &Path, library: &Path, tools: &str) -> Result<()> 
         "_GLOBAL_OFFSET_TABLE_",
     ];
     let declared = |header: &str| -> Result<BTreeSet<String>> {
-        let code = run(Command::new("cc").args(["-E", "-P"]).arg(archive.join("include").join(header)))?;
+        let code = output(Command::new("cc").args(["-E", "-P"]).arg(archive.join("include").join(header)))?;
         let before_brackets = code.split('(').filter_map(|part| part.rsplit([' ', '*', '\n']).next());
         // The names of function types end with a bracket.
         let is_function = |name: &&str| name.starts_with("lictor_") && !name.ends_with(')');
@@ -64,7 +63,7 @@ pub fn check_symbols(archive: &Path, library: &Path, tools: &str) -> Result<()> 
     };
     let symbols = |which: &str| -> Result<BTreeSet<String>> {
         let mut nm = Command::new(format!("{tools}nm"));
-        let names = run(nm.args(["--extern-only", "--format=just-symbols", which]).arg(library))?;
+        let names = output(nm.args(["--extern-only", "--format=just-symbols", which]).arg(library))?;
         Ok(names.lines().filter(|line| !line.is_empty() && !line.ends_with(':')).map(str::to_owned).collect())
     };
     let (api, exported) = (declared("lictor.h")?, symbols("--defined-only")?);

@@ -12,9 +12,10 @@ mod load;
 mod step;
 
 use std::{
+    collections::BTreeMap,
     fs, iter,
     panic::resume_unwind,
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::{Mutex, PoisonError},
     thread,
     time::{Duration, Instant},
 };
@@ -137,21 +138,25 @@ pub fn play(workload: &mut impl Workload, steps: &[Step]) -> Result<()> {
     Ok(())
 }
 
-/// Runs `test` for each of `runs`, `at_once` at a time, because clusters mostly wait. Returns all results, or all errors.
+/// Runs `test` for each of `runs`, `at_once` at a time, because clusters mostly wait. Returns all results in that order, or
+/// all errors.
 pub fn side_by_side<R: Sync, T: Send>(
     runs: &[R],
     at_once: usize,
     test: impl Fn(&R) -> Result<T> + Sync,
 ) -> Result<Vec<T>> {
-    let next = AtomicUsize::new(0);
-    let work = || Vec::from_iter(iter::from_fn(|| runs.get(next.fetch_add(1, Ordering::Relaxed))).map(&test));
-    let results: Vec<Result<T>> = thread::scope(|scope| {
-        let workers: Vec<_> = (0..at_once).map(|_| scope.spawn(work)).collect();
+    let waiting = Mutex::new(runs.iter().enumerate());
+    let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || Vec::from_iter(iter::from_fn(next).map(|(position, run)| (position, test(run))));
+    let results: BTreeMap<usize, Result<T>> = thread::scope(|scope| {
+        // With the name of the test, a thread can skip it.
+        let named = || thread::Builder::new().name(thread::current().name().unwrap_or_default().to_owned());
+        let workers = Vec::from_iter((0..at_once).map(|_| named().spawn_scoped(scope, work).expect("a thread starts")));
         workers.into_iter().flat_map(|worker| worker.join().unwrap_or_else(|panic| resume_unwind(panic))).collect()
     });
-    let errors: Vec<String> = results.iter().filter_map(|result| Some(result.as_ref().err()?.to_string())).collect();
+    let errors: Vec<String> = results.values().filter_map(|result| Some(result.as_ref().err()?.to_string())).collect();
     wait::check(errors.is_empty(), || errors.join("\n\n"))?;
-    results.into_iter().collect()
+    results.into_values().collect()
 }
 
 /// Whether servers can have disks of their own here. If not, it notes that as skipped, and takes the full disks out of

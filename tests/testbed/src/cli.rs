@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     ffi::{OsStr, OsString},
     net::SocketAddr,
+    panic::Location,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -133,15 +134,20 @@ pub fn output(command: &mut Command) -> Result<String> {
     Ok(outcome.map_err(|error| format!("{command:?}: {error}"))?.out)
 }
 
-/// Checks that `text` contains `part`.
+/// Checks that `text` contains `part`. The error names the caller's line.
+#[track_caller]
 pub fn has(text: &str, part: &str) -> Result<()> {
-    wait::check(text.contains(part), || format!("{part:?} is not in: {text}"))
+    let caller = Location::caller();
+    wait::check(text.contains(part), || format!("{caller}: {part:?} is not in: {text}"))
 }
 
 /// Checks that a command or a request has failed, with a message that contains `why`.
+#[track_caller]
 pub fn is_refused<T>(result: Result<T>, why: &str) -> Result<()> {
-    let error = result.err().ok_or_else(|| format!("it has succeeded instead of failing with {why:?}"))?;
-    has(&error.to_string(), why)
+    match result {
+        Ok(_) => Err(format!("{}: it has succeeded instead of failing with {why:?}", Location::caller()).into()),
+        Err(error) => has(&error.to_string(), why),
+    }
 }
 
 impl Args for str {

@@ -86,8 +86,13 @@ impl Network {
 
     /// The address of host `n`, from 1.
     pub fn address(&self, n: u8) -> IpAddr {
+        self.ipv4(n).into()
+    }
+
+    /// The same as an IPv4 address.
+    pub fn ipv4(&self, n: u8) -> Ipv4Addr {
         let [a, b, c] = self.prefix;
-        IpAddr::V4(Ipv4Addr::new(a, b, c, n))
+        Ipv4Addr::new(a, b, c, n)
     }
 }
 

@@ -242,15 +242,24 @@ fn carry(one: TcpStream, other: TcpStream, (from, to): (u8, u8), shared: &Arc<Sh
 
 fn copy(mut source: &TcpStream, mut target: &TcpStream, from: u8, to: u8, shared: &Shared) {
     let mut buffer = [0; 16 * 1024];
-    while let Ok(bytes @ 1..) = source.read(&mut buffer) {
-        shared.note(&buffer[..bytes]);
-        if !shared.wait(from, to) || target.write_all(&buffer[..bytes]).is_err() {
-            break;
+    let ended = loop {
+        match source.read(&mut buffer) {
+            Ok(0) => break Shutdown::Write,
+            Ok(bytes) => {
+                shared.note(&buffer[..bytes]);
+                if !shared.wait(from, to) || target.write_all(&buffer[..bytes]).is_err() {
+                    break Shutdown::Both;
+                }
+            }
+            Err(_) => break Shutdown::Both,
         }
-    }
-    // The end of a connection waits for the end of a cut, as its bytes do. An error on one side ends both sides.
+    };
+    // The end of a connection waits for the end of a cut, as its bytes do. An error on one side ends both sides, but a
+    // sender that has finished still gets its answer, as in the transfer of a snapshot.
     if shared.wait(from, to) {
-        let _ = target.shutdown(Shutdown::Both);
-        let _ = source.shutdown(Shutdown::Both);
+        let _ = target.shutdown(ended);
+        if ended == Shutdown::Both {
+            let _ = source.shutdown(ended);
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     io::{BufRead, BufReader, Write},
-    net::{IpAddr, Ipv4Addr, UdpSocket},
+    net::{Ipv4Addr, UdpSocket},
     os::{fd::AsRawFd, unix::net::UnixStream},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -17,6 +17,8 @@ use agent_embedded::{
     provision::{MAX_IMAGE, Settings},
 };
 
+/// A board starts within 50 ms. The limit is higher, because the machine may also be compiling.
+pub const BOOT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Size of the settings page in bytes.
 const SETTINGS: usize = 0x1000;
 /// The value with which the firmware fills unused stack.
@@ -141,8 +143,7 @@ pub struct Forward {
 impl Forward {
     /// Uses the address of host `host` in `network` for the board.
     pub fn new(network: &ports::Network, host: u8) -> Self {
-        let IpAddr::V4(address) = network.address(host) else { unreachable!("loopback networks are 127.0.0.0/8") };
-        Forward { address, gossip: network.ports.serf_lan, dns: network.ports.dns }
+        Forward { address: network.ipv4(host), gossip: network.ports.serf_lan, dns: network.ports.dns }
     }
 
     /// The address and port that the board's settings must advertise.
@@ -166,6 +167,13 @@ pub enum Button {
 
 /// All models with their default firmware, the smallest first.
 pub static MODELS: [&Model; 3] = [&LM3S6965EVB, &RISCV32_VIRT, &MPS2_AN386];
+
+/// Returns the bytes of a settings page. Panics if the settings do not fit.
+pub fn page(settings: &Settings<'_>) -> Vec<u8> {
+    let mut page = [0; MAX_IMAGE];
+    let len = settings.encode(&mut page).expect("the settings fit their page");
+    page[..len].to_vec()
+}
 
 /// A running board. Dropping it stops its QEMU.
 pub struct Board {
@@ -195,9 +203,7 @@ impl Board {
     /// # Panics
     /// As [`Board::start`].
     pub fn start_model(model: &'static Model, number: u8, network: Network, settings: &Settings<'_>) -> Self {
-        let mut page = [0; MAX_IMAGE];
-        let len = settings.encode(&mut page).expect("the settings fit their page");
-        Board::launch(model, number, network, &page[..len], None)
+        Board::launch(model, number, network, &page(settings), None)
     }
 
     /// Starts a board of `model` that has credentials, like [`Board::start`].
@@ -211,10 +217,9 @@ impl Board {
         settings: &Settings<'_>,
         credentials: &Credentials<'_>,
     ) -> Self {
-        let (mut page, mut secrets) = ([0; MAX_IMAGE], [0; MAX_CREDENTIALS]);
-        let len = settings.encode(&mut page).expect("the settings fit their page");
-        let secrets_len = credentials.encode(&mut secrets).expect("the credentials fit their page");
-        Board::launch(model, number, network, &page[..len], Some(&secrets[..secrets_len]))
+        let mut secrets = [0; MAX_CREDENTIALS];
+        let len = credentials.encode(&mut secrets).expect("the credentials fit their page");
+        Board::launch(model, number, network, &page(settings), Some(&secrets[..len]))
     }
 
     /// Starts a board of `model` like [`Board::start`], with any bytes in its settings page.

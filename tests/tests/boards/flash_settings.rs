@@ -7,12 +7,11 @@ use agent_tests::{
     Result,
     cli::{Outcome, has, is_refused, output},
     cluster::Cluster,
+    qemu::page,
     sdk::{self, Partition},
     subject::Program,
 };
 use tempfile::TempDir;
-
-use crate::qemu_boot::page;
 
 /// A board with a project, and the file `page` with settings for it.
 struct Board {

@@ -16,13 +16,11 @@ use agent_tests::{
     http::text,
     ports,
     process::Process,
-    qemu::{Board, Button, Forward, LM3S6965EVB, MODELS, Model, Network, RISCV32_VIRT},
+    qemu::{BOOT_TIMEOUT, Board, Button, Forward, LM3S6965EVB, MODELS, Model, Network, RISCV32_VIRT, page},
     subject::Program,
     wait,
 };
 use serde_json::json;
-
-use crate::qemu_boot::{START_TIMEOUT, page};
 
 /// 32 bytes in base64.
 const NEW: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
@@ -52,9 +50,9 @@ fn a_blank_board_is_given_settings_by_its_port() {
 fn is_given_settings(model: &'static Model) {
     let forward = Forward::new(&ports::Network::free().unwrap(), 1);
     let mut board = Board::start_with_page(model, 8, Network::Forward(forward), &[]);
-    board.wait_for("waiting for settings on the serial port", START_TIMEOUT);
+    board.wait_for("waiting for settings on the serial port", BOOT_TIMEOUT);
     let mut port = UnixStream::connect(board.serial_path()).unwrap();
-    port.set_read_timeout(Some(START_TIMEOUT)).unwrap();
+    port.set_read_timeout(Some(BOOT_TIMEOUT)).unwrap();
     let mut answers = BufReader::new(port.try_clone().unwrap()).lines().map(|line| line.unwrap());
     let banner = answers.by_ref().find(|line| line.starts_with("lictor ")).unwrap();
     let words: Vec<&str> = banner.splitn(6, ' ').collect();
@@ -84,9 +82,9 @@ fn is_given_settings(model: &'static Model) {
         "{said}"
     );
     // In emulation, the board ends QEMU to restart.
-    board.wait_for_end(START_TIMEOUT);
+    board.wait_for_end(BOOT_TIMEOUT);
     board.power_on();
-    board.wait_for("agent north up, start 1,", START_TIMEOUT);
+    board.wait_for("agent north up, start 1,", BOOT_TIMEOUT);
 }
 
 /// After a power cut the board continues where it was. It is alive again without having to refute its death, and it
@@ -96,7 +94,7 @@ fn power_cut_and_back_it_goes_on_where_it_was() -> Result<()> {
     let cluster = Cluster::plain().program(Program::Consul).encrypted().start()?;
     let mut board = cluster.add_board(&LM3S6965EVB, "board-kept")?;
     let node = cluster.node("board-kept");
-    board.wait_for("agent board-kept up, start 1, incarnation 1", START_TIMEOUT);
+    board.wait_for("agent board-kept up, start 1, incarnation 1", BOOT_TIMEOUT);
     node.wait_for_status(Status::Alive)?;
     for change in [format!("-install={NEW}"), format!("-use={NEW}"), format!("-remove={KEY}")] {
         cluster.run(&["keyring", &change])?;
@@ -110,11 +108,11 @@ fn power_cut_and_back_it_goes_on_where_it_was() -> Result<()> {
         board.power_off();
         node.wait_for_status(Status::Failed)?;
         board.power_on();
-        board.wait_for(&format!("agent board-kept up, start {start}, incarnation {incarnation}"), START_TIMEOUT);
+        board.wait_for(&format!("agent board-kept up, start {start}, incarnation {incarnation}"), BOOT_TIMEOUT);
         node.wait_for_status(Status::Alive)?;
         let seen = board.lines();
         board.press(Button::Left);
-        let own = board.wait_for_new(seen, "own incarnation", START_TIMEOUT);
+        let own = board.wait_for_new(seen, "own incarnation", BOOT_TIMEOUT);
         assert!(own.ends_with(&format!("own incarnation {incarnation}")), "it had to refute: {own}");
     }
     board.note_stack()

@@ -11,15 +11,13 @@ use agent_tests::{
     Result,
     cli::Outcome,
     dns, ports,
-    qemu::{Board, Forward, Network},
+    qemu::{BOOT_TIMEOUT, Board, Forward, Network},
     wait,
 };
 use hickory_proto::{
     op::{Edns, Message, MessageType, OpCode, Query, ResponseCode},
     rr::{Name, RData, RecordType},
 };
-
-use crate::qemu_boot::START_TIMEOUT;
 
 const BOARD: &str = "board-names";
 const TARGET: &str = "board-names.node.dc1.consul.";
@@ -143,10 +141,10 @@ fn everybody_reads_its_answers() -> Result<()> {
     let forward = Forward::new(&ports::Network::free()?, 1);
     let settings = Settings { node_name: BOARD, ..Settings::default() };
     let board = Board::start(4, Network::Forward(forward), &settings);
-    board.wait_for("agent board-names up", START_TIMEOUT);
+    board.wait_for("agent board-names up", BOOT_TIMEOUT);
     let door = (forward.address, forward.dns).into();
     // The check of its sensor must pass first.
-    wait::until("the service's address", START_TIMEOUT, || {
+    wait::until("the service's address", BOOT_TIMEOUT, || {
         let answer = dns::ask(door, "thermo.service.consul", dns::RecordType::A)?;
         wait::check(answer.records.len() == 1, || format!("{answer:?}"))
     })?;

@@ -14,11 +14,9 @@ use agent_tests::{
     dns::{self, Record, RecordType},
     hostile::{spoil, vectors},
     ports,
-    qemu::{Board, Forward, LM3S6965EVB, Network},
+    qemu::{BOOT_TIMEOUT, Board, Forward, LM3S6965EVB, Network, page},
     wait,
 };
-
-use crate::qemu_boot::{START_TIMEOUT, page};
 
 const BOARD: &str = "board-alone";
 /// Datagrams between two honest questions. The board's queue holds four questions, including the honest one.
@@ -39,7 +37,7 @@ impl Alone {
     /// Starts it with settings that work, and waits for its agent.
     fn boot() -> Result<Self> {
         let alone = Alone::start(&page(&Settings { node_name: BOARD, ..Settings::default() }))?;
-        alone.board.wait_for("agent board-alone up", START_TIMEOUT);
+        alone.board.wait_for("agent board-alone up", BOOT_TIMEOUT);
         Ok(alone)
     }
 
@@ -113,7 +111,7 @@ fn hostile_streams_are_survived() {
     let (vectors, mut rng) = (vectors("tcp").unwrap(), Rng::from_seed(&[4; 32]));
     for _ in 0..200 {
         // The board may also refuse or reset the connection.
-        if let Ok(mut stream) = TcpStream::connect_timeout(&board.gossip(), START_TIMEOUT) {
+        if let Ok(mut stream) = TcpStream::connect_timeout(&board.gossip(), BOOT_TIMEOUT) {
             stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
             let _ = stream.write_all(&spoil(&vectors, &mut rng)).and_then(|()| stream.shutdown(Shutdown::Write));
             let _ = stream.read_to_end(&mut Vec::new());
@@ -148,7 +146,7 @@ fn a_page_without_settings_is_named_and_the_board_waits_for_some() {
 /// The board logs once what is wrong, and continues to wait. It neither stops nor restarts.
 fn waits_for_settings(page: &[u8], complaint: &str) -> Result<()> {
     let board = Alone::start(page)?;
-    let line = board.board.wait_for(complaint, START_TIMEOUT);
+    let line = board.board.wait_for(complaint, BOOT_TIMEOUT);
     assert!(line.contains("no agent: ") && line.contains("waiting for settings"), "{line}");
     wait::holds("calm", Duration::from_secs(1), || {
         let (starts, panics) = (board.board.count_logged("no agent"), board.board.count_logged("panic at"));

@@ -2,7 +2,7 @@
 //! plain Serf pool.
 
 use std::{
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     thread,
     time::{Duration, Instant},
 };
@@ -130,7 +130,7 @@ fn answers_questions(trio: &Trio) -> Result<()> {
     says(SERVICE, RecordType::A, 0, &own)?;
     says(&format!("celsius.{SERVICE}"), RecordType::A, 0, &own)?;
     says(SERVICE, RecordType::Srv, 0, &[Record::Srv(8301, format!("{}.node.dc1.consul", trio.name))])?;
-    let IpAddr::V4(server) = trio.cluster.server().address() else { unreachable!("loopback networks are 127.0.0.0/8") };
+    let server = trio.cluster.server().ipv4();
     says(&format!("{}.node.consul", trio.cluster.server().name), RecordType::A, 0, &[Record::A(server)])?;
     says("nobody.service.consul", RecordType::A, 3, &[])
 }

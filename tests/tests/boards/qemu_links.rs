@@ -1,24 +1,21 @@
 //! An emulated board is among real agents, on links that fail. It recovers from each fault.
 
 use std::{
-    net::{IpAddr, TcpListener, UdpSocket},
+    net::{TcpListener, UdpSocket},
     time::{Duration, Instant},
 };
 
 use agent_tests::{
     Result,
     cluster::{Cluster, Role, SETTLE_TIMEOUT, Status},
-    ether::{Conditions, Port, Switch},
-    gateway::Gateway,
+    ether::Conditions,
     http::{list, text},
-    qemu::{Board, Network},
+    qemu::{Board, LM3S6965EVB},
     subject::Program,
     wait,
 };
 use serde_json::json;
 
-/// The last byte of the board's MAC address.
-const NUMBER: u8 = 5;
 const BOARD: &str = "board-links";
 /// A board must be back this long after the end of a fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,22 +25,15 @@ const FAULT_TIME: Duration = Duration::from_secs(12);
 /// Two real servers and a board behind a switch and a router.
 struct Site {
     cluster: Cluster,
-    switch: Switch,
-    gateway: Gateway,
-    port: Port,
     board: Board,
 }
 
 impl Site {
     fn start() -> Result<Self> {
         let first = json!({"leave_on_terminate": true, "autopilot": {"server_stabilization_time": "200ms"}});
-        let cluster =
-            Cluster::plain().program(Program::Consul).encrypted().settings_of(|_, _| first.clone()).start()?;
-        let switch = Switch::new(7);
-        let gateway = Gateway::new(&switch, &cluster.network)?;
-        let (port, cable) = switch.plug()?;
-        let board = Board::start(NUMBER, Network::Cable(cable), &cluster.board_settings(BOARD));
-        let site = Site { cluster, switch, gateway, port, board };
+        let builder = Cluster::plain().program(Program::Consul).encrypted().router();
+        let cluster = builder.settings_of(|_, _| first.clone()).start()?;
+        let site = Site { board: cluster.add_board(&LM3S6965EVB, BOARD)?, cluster };
         site.is_back("the start", Instant::now())?;
         Ok(site)
     }
@@ -51,7 +41,7 @@ impl Site {
     /// Waits until the running server sees the board alive, at its address, with its service and a passing check.
     fn is_back(&self, what: &str, since: Instant) -> Result<()> {
         let server = self.cluster.server();
-        let address = self.gateway.address_of(NUMBER).to_string();
+        let address = self.cluster.address_of(&self.board).to_string();
         wait::until(&format!("the board after {what}"), RECOVERY_TIMEOUT.saturating_sub(since.elapsed()), || {
             server.sees(BOARD, Status::Alive)?;
             server.shows_check(BOARD, "serfHealth", "passing")?;
@@ -65,12 +55,16 @@ impl Site {
 
     /// Sets the conditions in both directions for the length of a fault, and then restores the usual ones.
     fn disturb(&self, what: &str, conditions: Conditions) -> Result<()> {
-        self.switch.set(self.port, conditions);
-        self.switch.set(self.gateway.port(), conditions);
+        self.set_links(conditions)?;
         self.endure(FAULT_TIME)?;
-        self.switch.set(self.port, Conditions::default());
-        self.switch.set(self.gateway.port(), Conditions::default());
+        self.set_links(Conditions::default())?;
         self.is_back(what, Instant::now())
+    }
+
+    fn set_links(&self, conditions: Conditions) -> Result<()> {
+        let router = self.cluster.router();
+        router.switch.set(router.gateway.port(), conditions);
+        router.set_cable(self.board.number(), conditions)
     }
 
     /// Lets the time of a fault pass, and checks that the board does not stop.
@@ -83,16 +77,16 @@ impl Site {
 }
 
 fn cable_out_and_back(site: &Site) -> Result<()> {
-    site.switch.set(site.port, Conditions { cut: true, ..Conditions::default() });
+    site.cluster.router().set_cable(site.board.number(), Conditions { cut: true, ..Conditions::default() })?;
     site.cluster.node(BOARD).wait_for_status(Status::Failed)?;
-    site.switch.set(site.port, Conditions::default());
+    site.cluster.router().set_cable(site.board.number(), Conditions::default())?;
     site.is_back("a cut cable", Instant::now())
 }
 
 fn another_address(site: &Site) -> Result<()> {
-    let old = site.gateway.address_of(NUMBER);
-    site.gateway.renumber(NUMBER, 90);
-    wait::check(site.gateway.address_of(NUMBER) != old, || "the same address".into())?;
+    let old = site.cluster.address_of(&site.board);
+    site.cluster.router().gateway.renumber(site.board.number(), 90);
+    wait::check(site.cluster.address_of(&site.board) != old, || "the same address".into())?;
     // The board learns of its new address when it renews its lease.
     site.board.wait_for("another address", RECOVERY_TIMEOUT);
     site.is_back("another address", Instant::now())?;
@@ -100,7 +94,7 @@ fn another_address(site: &Site) -> Result<()> {
 }
 
 fn another_router(site: &Site) -> Result<()> {
-    site.gateway.set_router(125);
+    site.cluster.router().gateway.set_router(125);
     let start = Instant::now();
     // The lease is renewed after half of its 20 s, and then it names the new router.
     site.endure(Duration::from_secs(12))?;
@@ -109,14 +103,14 @@ fn another_router(site: &Site) -> Result<()> {
 
 /// Another machine uses the board's address and gets its traffic. The board logs that.
 fn a_twin(site: &Site) -> Result<()> {
-    let (_, cable) = site.switch.plug()?;
+    let (_, cable) = site.cluster.router().switch.plug()?;
     let seen = site.board.lines();
-    let address = site.gateway.address_of(NUMBER).octets();
+    let address = site.cluster.address_of(&site.board).octets();
     announce(&cable, address)?;
-    site.gateway.steal(true);
+    site.cluster.router().gateway.steal(true);
     site.board.wait_for_new(seen, "also uses our address", RECOVERY_TIMEOUT);
     site.endure(FAULT_TIME)?;
-    site.gateway.steal(false);
+    site.cluster.router().gateway.steal(false);
     site.is_back("a twin", Instant::now())
 }
 
@@ -148,7 +142,7 @@ fn other_servers(site: &mut Site) -> Result<()> {
 /// stored.
 fn power_without_its_seed(site: &mut Site) -> Result<()> {
     let server = site.cluster.server();
-    let IpAddr::V4(address) = server.gossip().ip() else { unreachable!("loopback networks are 127.0.0.0/8") };
+    let address = server.ipv4();
     // The board stores the servers after its gossip keys, whose list ends with a zero. So these bytes are only found if
     // the server is the first one.
     let kept = [&[0][..], &address.octets(), &server.gossip().port().to_le_bytes()].concat();
@@ -176,9 +170,9 @@ fn is_back_after_every_fault() -> Result<()> {
     site.disturb("30 % loss", Conditions { loss_per_mille: 300, twice_per_mille: 50, ..Conditions::default() })?;
     let second = Duration::from_secs(1);
     site.disturb("2 s round trips", Conditions { delay: second, ..Conditions::default() })?;
-    site.gateway.set_mtu(576);
+    site.cluster.router().gateway.set_mtu(576);
     site.disturb("an MTU of 576", Conditions { mtu: 576, ..Conditions::default() })?;
-    site.gateway.set_mtu(1500);
+    site.cluster.router().gateway.set_mtu(1500);
     another_router(&site)?;
     another_address(&site)?;
     a_twin(&site)?;

@@ -48,8 +48,7 @@ fn upgrade_server(cluster: &mut Cluster) -> Result<()> {
 /// Waits until the board runs `version` of Lictor with its settings, and nothing in the cluster has a problem.
 fn is_healthy(site: &Site, version: &str) -> Result<()> {
     wait::until(&format!("a healthy board with {version}"), TIMEOUT, || {
-        // This looks once.
-        site.node().within(Duration::ZERO).wait_until_healthy(CHECKS, &[("room", "attic")])?;
+        site.node().is_healthy(CHECKS, &[("room", "attic")])?;
         let boards = site.cluster.manager().json("device list -format=json")?;
         wait::check(list(&boards).iter().any(|it| it["LictorVersion"] == version), || boards.to_string())?;
         site.cluster.manage("status -check").map(drop)

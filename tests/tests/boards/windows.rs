@@ -19,7 +19,7 @@ use agent_tests::{
     cluster::{Cluster, KEY, Status},
     pages::{FIRST_SERVICE, Part, Step},
     ports,
-    qemu::{Board, Forward, LM3S6965EVB, Network},
+    qemu::{BOOT_TIMEOUT, Board, Forward, LM3S6965EVB, Network},
     subject::Program,
     wait, xtask,
 };
@@ -28,8 +28,6 @@ use rustix::{
     termios::{OptionalActions, tcgetattr, tcsetattr},
 };
 use serde_json::json;
-
-use crate::qemu_boot::START_TIMEOUT;
 
 /// The variable with the folder of wine's devices, such as `com3`.
 const DEVICES: &str = "LICTOR_WINE_DEVICES";
@@ -108,7 +106,7 @@ fn a_board_gets_settings_and_joins() -> Result<()> {
     // Under wine, the agent's ports are taken on all addresses.
     let forward = Forward::new(&ports::Network::free()?, 1);
     let mut board = Board::start_with_page(&LM3S6965EVB, 9, Network::Forward(forward), &[]);
-    board.wait_for("waiting for settings on the serial port", START_TIMEOUT);
+    board.wait_for("waiting for settings on the serial port", BOOT_TIMEOUT);
     let port = PathBuf::from(env::var_os(DEVICES).ok_or("no folder of devices")?).join("com3");
     let _open = connect(&port, &board.serial())?;
 
@@ -121,7 +119,7 @@ fn a_board_gets_settings_and_joins() -> Result<()> {
     command.args(["device", "provision", "-encrypt-file=gossip", ".key", "-port=COM3", "board.json"]);
     succeeds(command.current_dir(folder.path()))?;
     // In emulation, the board ends QEMU to restart.
-    board.wait_for_end(START_TIMEOUT);
+    board.wait_for_end(BOOT_TIMEOUT);
     board.power_on();
     agent.node("north").wait_for_status(Status::Alive)?;
     agent.leave().map(drop)

@@ -1,7 +1,7 @@
 //! No server can be reached. A client and an emulated board continue to answer DNS queries, mark the answers as
 //! stale, and lose nothing.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use agent_tests::{
     Result,
@@ -31,11 +31,6 @@ fn is_whole(cluster: &Cluster, client: &Agent, state: &str) -> Result<()> {
 
 fn register(agent: &Agent, service: &str) -> Result<()> {
     agent.http.put("/v1/agent/service/register", &json!({ "Name": service, "Port": 80 }).to_string()).map(drop)
-}
-
-fn address(agent: &Agent) -> Ipv4Addr {
-    let IpAddr::V4(address) = agent.address() else { unreachable!("loopback networks are 127.0.0.0/8") };
-    address
 }
 
 /// Waits until `door` answers `name` with `wanted`, marked as stale or not.
@@ -68,7 +63,7 @@ fn names_are_answered_without_servers_and_nothing_is_lost() -> Result<()> {
         says(client.dns(), name, wanted, marked)?;
         says(board_dns, name, wanted, marked)
     };
-    let (web, own) = (address(&other), address(&client));
+    let (web, own) = (other.ipv4(), client.ipv4());
     both_say(WEB, &[web, own], false)?;
     both_say(OWN, &[own], false)?;
 

@@ -97,12 +97,14 @@ fn start_loads(users: &[Arc<User>]) -> Vec<Load> {
         server.get(&format!("/v1/health/service/unknown-{number}"))?;
         client.get(&format!("/v1/agent/connect/ca/leaf/unknown-{number}")).map(drop)
     })];
-    for client in users[3..].iter().cloned() {
+    for client in &users[3..] {
+        let client = client.clone();
         loads.push(Load::start("writes", WRITE_INTERVAL, move |number| {
             client.send("PUT", &format!("/v1/kv/soak/{}", number % NAMES), &json!(number)).map(drop)
         }));
     }
-    for user in users.iter().cloned() {
+    for user in users {
+        let user = user.clone();
         let mut live = VecDeque::new();
         loads.push(Load::start(&user.name.clone(), ROUND_INTERVAL, move |number| user.round(number, &mut live)));
     }

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{self, Path, PathBuf},
     process::ExitStatus,
     sync::Arc,
@@ -74,6 +74,8 @@ pub(super) struct Home {
     pub directory: Arc<TempDir>,
     /// Its config directory, in which it also runs.
     pub folder: PathBuf,
+    /// Its log. It lies outside of `folder`, where the agent would warn about it.
+    pub log: PathBuf,
     /// Its data directory, unless it has a disk of its own.
     pub data: PathBuf,
     /// The address at which other agents reach it.
@@ -272,6 +274,11 @@ impl Agent {
         self.network.address(self.host)
     }
 
+    /// Its own address, as DNS answers it.
+    pub fn ipv4(&self) -> Ipv4Addr {
+        self.network.ipv4(self.host)
+    }
+
     /// Its DNS port.
     pub fn dns(&self) -> SocketAddr {
         (self.address(), self.network.ports.dns).into()
@@ -292,7 +299,7 @@ impl Home {
     /// The home of an agent that has no files of `cluster create`.
     pub fn plain(directory: Arc<TempDir>, host: u8, advertised: IpAddr, own: Own) -> Self {
         let folder = directory.path().join(format!("host-{host}"));
-        Home { data: folder.join("data"), directory, folder, advertised, own }
+        Home { data: folder.join("data"), log: folder.with_extension("log"), directory, folder, advertised, own }
     }
 
     fn spawn(&self, program: &Path, name: &str) -> Result<Process> {
@@ -306,7 +313,7 @@ impl Home {
         if let Some(name) = &self.own.name {
             name.apply(&mut command);
         }
-        Process::start(name, command, &self.folder.join("log"))
+        Process::start(name, command, &self.log)
     }
 }
 

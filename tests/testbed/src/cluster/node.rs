@@ -113,10 +113,13 @@ impl Node<'_> {
 
     /// Waits until it has this metadata, while `serfHealth` and all `checks` pass.
     pub fn wait_until_healthy(&self, checks: &[&str], meta: &[(&str, &str)]) -> Result<()> {
-        self.wait(&format!("healthy with {meta:?}"), || {
-            self.has_meta(meta)?;
-            ["serfHealth"].iter().chain(checks).try_for_each(|id| self.agent.shows_check(self.name, id, "passing"))
-        })
+        self.wait(&format!("healthy with {meta:?}"), || self.is_healthy(checks, meta))
+    }
+
+    /// Checks once what [`Node::wait_until_healthy`] waits for.
+    pub fn is_healthy(&self, checks: &[&str], meta: &[(&str, &str)]) -> Result<()> {
+        self.has_meta(meta)?;
+        ["serfHealth"].iter().chain(checks).try_for_each(|id| self.agent.shows_check(self.name, id, "passing"))
     }
 
     fn has_meta(&self, meta: &[(&str, &str)]) -> Result<()> {

@@ -87,8 +87,7 @@ impl Gateway {
     pub fn new(switch: &Switch, network: &ports::Network) -> Result<Self> {
         let (port, cable) = switch.plug()?;
         cable.set_nonblocking(true)?;
-        let IpAddr::V4(zero) = network.address(0) else { unreachable!("loopback networks are 127.0.0.0/8") };
-        let [a, b, c, _] = zero.octets();
+        let [a, b, c, _] = network.ipv4(0).octets();
         let plan = Plan {
             moved: BTreeMap::new(),
             router: ROUTER_HOST,
