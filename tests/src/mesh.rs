@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use crate::{
     Result,
     clock::Clock,
-    cluster::{Agent, SETTLE_TIMEOUT},
+    cluster::{Agent, Builder, Cluster, SETTLE_TIMEOUT},
     http::list,
     process::Process,
     subject::Program,
@@ -221,6 +221,11 @@ impl Drop for Echo {
         // This wakes its thread.
         let _ = TcpStream::connect(self.address);
     }
+}
+
+/// A plain cluster whose servers have the mesh.
+pub fn cluster<'a>() -> Builder<'a> {
+    Cluster::plain().server_settings(json!({"connect": {"enabled": true}}))
 }
 
 /// Returns different addresses of `ip` whose ports are free now.

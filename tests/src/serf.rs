@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use crate::{
     Result,
+    cli::output,
     http::{list, text},
     peers::program,
     ports::Network,
@@ -86,7 +87,7 @@ impl Serf {
     ///
     /// When it does not. The message has the whole list.
     pub fn sees(&self, name: &str, status: &str) -> Result<Value> {
-        let members: Value = serde_json::from_str(&self.call(&["members", "-format", "json"])?)?;
+        let members = self.members()?;
         let row =
             list(&members["members"]).iter().find(|row| text(row, "name") == name && text(row, "status") == status);
         row.cloned().ok_or_else(|| format!("{} sees no {name} {status}, but {members}", self.name).into())
@@ -98,7 +99,7 @@ impl Serf {
     ///
     /// When it does not answer.
     pub fn table(&self) -> Result<BTreeMap<String, String>> {
-        let members: Value = serde_json::from_str(&self.call(&["members", "-format", "json"])?)?;
+        let members = self.members()?;
         let rows = list(&members["members"]).iter();
         Ok(rows.map(|row| (text(row, "name").to_owned(), text(row, "status").to_owned())).collect())
     }
@@ -126,13 +127,13 @@ impl Serf {
     pub fn log(&self) -> String {
         self.process.log()
     }
+
+    fn members(&self) -> Result<Value> {
+        Ok(serde_json::from_str(&self.call(&["members", "-format", "json"])?)?)
+    }
 }
 
 fn call(name: &str, rpc: SocketAddr, args: &[&str]) -> Result<String> {
     let (verb, rest) = args.split_first().ok_or("no command")?;
-    let output = Command::new(program(name)?).arg(verb).arg(format!("-rpc-addr={rpc}")).args(rest).output()?;
-    if !output.status.success() {
-        return Err(format!("{name} {args:?}: {}", String::from_utf8_lossy(&output.stderr).trim()).into());
-    }
-    Ok(String::from_utf8(output.stdout)?)
+    output(Command::new(program(name)?).arg(verb).arg(format!("-rpc-addr={rpc}")).args(rest))
 }

@@ -1,70 +1,55 @@
 //! Every command of one program works with an agent of the other one.
 
-use std::{fs, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 
-use super::cli::Cli;
+use super::steps::{answers, has_status, other_than, says, spawn};
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cli::{Cli, has, is_refused, output},
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT},
     http::text,
-    ports::Network,
     process::Process,
     subject::Program,
     wait,
 };
 
 /// The commands of `program` work with a server of `kind`.
-///
-/// # Errors
-///
-/// When a command does not do what it should. The message says which one.
 pub fn work(program: Program, kind: Program) -> Result<()> {
-    let network = Network::free()?;
     // When a server of Consul 1.8.7 leaves, it waits for `leave_drain_time` before it ends. The default is 5 s.
     let performance = json!({ "raft_multiplier": 1, "leave_drain_time": "100ms" });
     let settings = json!({ "disable_remote_exec": false, "performance": performance });
-    let mut agent = Agent::start(network, 1, kind, Role::Server(1), &settings)?;
-    agent.ready()?;
-    wait::until("its health", SETTLE_TIMEOUT, || agent.shows_check(&agent.name, "serfHealth", "passing"))?;
-    let folder = tempfile::tempdir()?;
-    let cli = Cli { program, agent: &agent, folder: folder.path() };
+    let mut cluster = Cluster::plain().program(kind).settings(settings).start()?;
+    let agent = cluster.server();
+    agent.node(&agent.name).wait_for_check("serfHealth", "passing")?;
+    let cli = &cluster.cli().with_program(program)?;
+    let other = &cluster.cli().with_program(other_than(program))?;
     // `debug` runs for at least ten seconds, so the other commands are tested at the same time.
-    let debug = cli.start("debug", &["debug"], &["-duration=10s", "-interval=5s", "-output=found"])?;
-    cli.follows_the_log(kind)?;
-    cli.shows_the_cluster()?;
-    cli.watches()?;
-    cli.locks()?;
-    cli.locks_for_several()?;
-    cli.executes()?;
-    cli.maintains()?;
-    cli.goes_back()?;
+    let debug = spawn(cli, "debug", "debug -duration=10s -interval=5s -output=found")?;
+    follows_the_log(cli, agent)?;
+    shows_the_cluster(cli, &agent.name)?;
+    watches(cli, &cluster)?;
+    locks(cli, other, &cluster)?;
+    locks_for_several(cli, other, &cluster)?;
+    executes(cli, &agent.name)?;
+    maintains(cli, agent)?;
+    goes_back(cli)?;
     if (program, kind) == (Program::Consul, Program::Lictor) {
-        cli.finds_no_mesh()?;
+        finds_no_mesh(cli)?;
     }
-    cli.says(&["reload"], &[], &["Configuration reload triggered"])?;
-    cli.debugs(debug)?;
-    cli.says(&["leave"], &[], &["Graceful leave complete"])?;
-    wait::check(agent.ended()?.success(), || "the agent did not end well".into())
+    says(cli, "reload", &["Configuration reload triggered"])?;
+    debugs(debug, &cluster)?;
+    says(cli, "leave", &["Graceful leave complete"])?;
+    wait::check(cluster.servers[0].ended()?.success(), || "the agent did not end well".into())
 }
 
 /// The commands of `program` work with our agent if their environment names the default namespace. Consul's then name
 /// it in every request.
-///
-/// # Errors
-///
-/// When a command fails. The message says which one.
 pub fn work_in_the_default_namespace(program: Program) -> Result<()> {
-    let mut agent = Agent::start(Network::free()?, 1, Program::Lictor, Role::Server(1), &json!({}))?;
-    agent.ready()?;
-    let folder = tempfile::tempdir()?;
-    let cli = Cli { program, agent: &agent, folder: folder.path() };
-    let run = |namespace: &str, command: &str| -> Result<bool> {
-        let words: Vec<&str> = command.split(' ').collect();
-        Ok(cli.command(&words, &[])?.env("CONSUL_NAMESPACE", namespace).output()?.status.success())
-    };
+    let cluster = Cluster::plain().start()?;
+    let cli = cluster.cli().with_program(program)?.with_variable("CONSUL_NAMESPACE", "default");
     for command in [
         "members",
         "info",
@@ -78,33 +63,26 @@ pub fn work_in_the_default_namespace(program: Program) -> Result<()> {
         "snapshot save all.snap",
         "snapshot restore all.snap",
     ] {
-        wait::check(run("default", command)?, || format!("{program:?}: {command} fails"))?;
+        says(&cli, command, &[])?;
     }
     // This key would be another one.
-    wait::check(!run("team", "kv get a")?, || "a key of another namespace is found".into())
+    let foreign = cli.with_variable("CONSUL_NAMESPACE", "team").outcome("kv get a")?;
+    wait::check(foreign.code != 0, || "a key of another namespace is found".into())
 }
 
 /// When a lock is lost, everything ends that `lock` has started: what runs behind a shell or in the background, what
 /// has lost its parent, and what does not want to end.
-///
-/// # Errors
-///
-/// When something still runs. The message says what.
 pub fn lost_lock_ends_all(program: Program, kind: Program) -> Result<()> {
-    let network = Network::free()?;
-    let mut agent = Agent::start(network, 1, kind, Role::Server(1), &json!({}))?;
-    agent.ready()?;
-    let folder = tempfile::tempdir()?;
-    let cli = Cli { program, agent: &agent, folder: folder.path() };
-    fs::write(folder.path().join("work"), "while :; do echo >> ticks-$1; sleep 0.1; done")?;
+    let cluster = Cluster::plain().program(kind).start()?;
+    fs::write(cluster.path("work"), "while :; do echo >> ticks-$1; sleep 0.1; done")?;
     let job = "sh work orphan & (sh work lost &); (trap '' TERM; sh work deaf); echo done";
-    let mut lock = cli.start("lock", &["lock"], &["job", job])?;
-    let ticks = || ["orphan", "lost", "deaf"].map(|name| fs::metadata(folder.path().join(format!("ticks-{name}"))));
+    let mut lock = spawn(&cluster.cli().with_program(program)?, "lock", &["lock", "job", job])?;
+    let ticks = || ["orphan", "lost", "deaf"].map(|name| fs::metadata(cluster.path(&format!("ticks-{name}"))));
     wait::until("all programs", SETTLE_TIMEOUT, || {
         wait::check(ticks().iter().all(std::result::Result::is_ok), || format!("{:?}", ticks()))
     })?;
-    let key = agent.http.get("/v1/kv/job/.lock")?;
-    agent.http.put(&format!("/v1/session/destroy/{}", text(&key[0], "Session")), "")?;
+    let key = cluster.get("/v1/kv/job/.lock")?;
+    cluster.request("PUT", &format!("/v1/session/destroy/{}", text(&key[0], "Session")), "")?;
     lock.wait(SETTLE_TIMEOUT)?;
     let sizes = || ticks().map(|found| found.map_or(0, |found| found.len()));
     let before = sizes();
@@ -113,188 +91,155 @@ pub fn lost_lock_ends_all(program: Program, kind: Program) -> Result<()> {
     })
 }
 
-impl Cli<'_> {
-    /// `monitor` shows new lines of the log. With our agents, it first shows the most recent old lines, too.
-    fn follows_the_log(&self, kind: Program) -> Result<()> {
-        let synced = |name: &str| format!("Synced service: service={name}");
-        self.says(&["services", "register"], &["-name=early"], &["Registered service: early"])?;
-        wait::until("a line in the log", SETTLE_TIMEOUT, || {
-            wait::check(self.agent.log().contains(&synced("early")), || self.agent.log())
-        })?;
-        let monitor = self.start("monitor", &["monitor"], &["-log-level=debug"])?;
-        if kind == Program::Lictor {
-            shows(&monitor, &synced("early"))?;
-        }
-        // The real agent does not show when `monitor` is connected, so log new lines until one of them appears.
-        wait::until("a new line", SETTLE_TIMEOUT, || {
-            self.run(&["services", "deregister"], &["-id=late"])?;
-            self.run(&["services", "register"], &["-name=late"])?;
-            wait::check(monitor.log().contains(&synced("late")), || monitor.log())
-        })
+/// `monitor` shows new lines of the log. With our agents, it first shows the most recent old lines, too.
+fn follows_the_log(cli: &Cli, agent: &Agent) -> Result<()> {
+    let synced = |name: &str| format!("Synced service: service={name}");
+    says(cli, "services register -name=early", &["Registered service: early"])?;
+    agent.wait_for_log(&synced("early"))?;
+    let monitor = spawn(cli, "monitor", "monitor -log-level=debug")?;
+    if agent.kind() == Program::Lictor {
+        monitor.wait_for_log(&synced("early"), SETTLE_TIMEOUT)?;
     }
-
-    fn shows_the_cluster(&self) -> Result<()> {
-        let name = self.agent.name.as_str();
-        // An agent that is alive stays in the cluster, whoever wants it to leave.
-        self.says(&["force-leave"], &[name], &[])?;
-        self.says(&["members"], &[], &[name, "alive", "server", "dc1"])?;
-        self.says(&["info"], &[], &["agent:\n", "raft:\n", "\tstate = Leader\n", "serf_lan:\n", "\tmembers = 1\n"])?;
-        self.says(&["catalog", "nodes"], &["-detailed"], &[name, "lan="])?;
-        self.says(&["catalog", "services"], &[], &["consul\n", "early\n"])?;
-        self.says(&["catalog", "datacenters"], &[], &["dc1\n"])?;
-        self.says(&["operator", "raft", "list-peers"], &[], &[name, "leader", "true"])
-    }
-
-    /// `watch` runs its child at every change, for each type.
-    fn watches(&self) -> Result<()> {
-        self.change("first")?;
-        let types: [&[&str]; 7] = [
-            &["-type=key", "-key=watched/key"],
-            &["-type=keyprefix", "-prefix=watched/"],
-            &["-type=services"],
-            &["-type=nodes"],
-            &["-type=service", "-service=web", "-tag=web"],
-            &["-type=checks", "-service=web"],
-            &["-type=event", "-name=deploy"],
-        ];
-        let start = |flags: &&[&str]| self.start(flags[0], &["watch"], &[*flags, &["cat"]].concat());
-        let watches = types.iter().map(start).collect::<Result<Vec<_>>>()?;
-        for word in ["first", "second"] {
-            let coded = STANDARD.encode(word);
-            for watch in &watches {
-                wait::until(&format!("the {word} news"), SETTLE_TIMEOUT, || {
-                    let log = watch.log();
-                    wait::check(log.contains(word) || log.contains(&coded), || log)
-                })?;
-            }
-            if word == "first" {
-                self.change("second")?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Changes everything that is watched, with commands if there are any for it, and otherwise by HTTP.
-    fn change(&self, word: &str) -> Result<()> {
-        self.says(&["kv", "put"], &["watched/key", word], &["Success! Data written to: watched/key"])?;
-        let service =
-            json!({"service": {"name": "web", "tags": ["web", word], "check": {"ttl": "600s", "notes": word}}});
-        fs::write(self.folder.join("web.json"), service.to_string())?;
-        self.says(&["services", "register"], &["web.json"], &["Registered service: web"])?;
-        let node = json!({"Node": "other", "Address": "192.0.2.1", "NodeMeta": {"word": word}});
-        self.agent.http.put("/v1/catalog/register", &node.to_string())?;
-        self.says(&["event"], &["-name=deploy", word], &["Event ID: "])
-    }
-
-    /// `lock` keeps out the commands of the other program, too. The next one gets the lock when the first child ends.
-    fn locks(&self) -> Result<()> {
-        let holder = self.hold("holder", &["jobs/backup"])?;
-        shows(&holder, "holder has it")?;
-        let key = self.agent.http.get("/v1/kv/jobs/backup/.lock")?;
-        wait::check(!text(&key[0], "Session").is_empty(), || key.to_string())?;
-        let other = self.other();
-        let refused = other.run(&["lock"], &["-timeout=100ms", "jobs/backup", "echo stolen"]);
-        let why = "Shutdown triggered or timeout during lock acquisition";
-        wait::check(refused.as_ref().is_err_and(|error| error.to_string().contains(why)), || format!("{refused:?}"))?;
-        let next = other.hold("next", &["jobs/backup"])?;
-        self.ends("holder", holder)?;
-        shows(&next, "next has it")?;
-        self.ends("next", next)?;
-        wait::check(self.agent.http.ask("/v1/kv/jobs/?recurse")?.status == 404, || "keys are left".into())
-    }
-
-    /// `lock -n=2` lets two holders have the lock at the same time, even if they are commands of different programs.
-    fn locks_for_several(&self) -> Result<()> {
-        let (limit, other) = (["-n=2", "jobs/crawl"], self.other());
-        let holders = [("one", self.hold("one", &limit)?), ("two", other.hold("two", &limit)?)];
-        for (name, holder) in &holders {
-            shows(holder, &format!("{name} has it"))?;
-        }
-        let third = self.run(&["lock"], &["-n=2", "-timeout=100ms", "jobs/crawl", "echo stolen"]);
-        wait::check(third.is_err(), || format!("a third one has it: {third:?}"))?;
-        for (name, holder) in holders {
-            self.ends(name, holder)?;
-        }
-        self.says(&["lock"], &["-n=2", "jobs/crawl", "echo free"], &["free"])
-    }
-
-    /// The other program with the same agent.
-    fn other(&self) -> Cli<'_> {
-        let program = if self.program == Program::Consul { Program::Lictor } else { Program::Consul };
-        Cli { program, agent: self.agent, folder: self.folder }
-    }
-
-    /// Starts a child under a lock. It says `NAME has it`, and ends when there is a file `NAME.end`.
-    fn hold(&self, name: &str, lock: &[&str]) -> Result<Process> {
-        let child = format!("echo {name} has it; until [ -e {name}.end ]; do sleep 0.1; done");
-        self.start(name, &["lock"], &[lock, &[&child]].concat())
-    }
-
-    /// Ends a child that `hold` has started, and waits until its command has released the lock.
-    fn ends(&self, name: &str, mut holder: Process) -> Result<()> {
-        fs::write(self.folder.join(format!("{name}.end")), "")?;
-        wait::check(holder.wait(SETTLE_TIMEOUT)?.success(), || holder.log())
-    }
-
-    fn executes(&self) -> Result<()> {
-        let name = &self.agent.name;
-        let (script, line) = (format!("echo $((40 + 2)) of {name}"), format!("    {name}: 42 of {name}\n"));
-        let wanted = [line.as_str(), "1 / 1 node(s) completed / acknowledged\n"];
-        self.says(&["exec"], &["-wait=500ms", "-wait-repl=10ms", &script], &wanted)
-    }
-
-    fn maintains(&self) -> Result<()> {
-        self.says(&["maint"], &["-enable", "-reason=disks"], &["Node maintenance is now enabled"])?;
-        self.says(&["maint"], &["-enable", "-service=web", "-reason=tests"], &["Service maintenance is now enabled"])?;
-        self.says(&["maint"], &[], &["Node:\n", "Reason: disks", "Service:\n", "Reason: tests"])?;
-        wait::until("the catalog", SETTLE_TIMEOUT, || {
-            self.agent.shows_check(&self.agent.name, "_node_maintenance", "critical")?;
-            self.agent.shows_check(&self.agent.name, "_service_maintenance:web", "critical")
-        })?;
-        self.says(&["maint"], &["-disable", "-service=web"], &["Service maintenance is now disabled"])?;
-        self.says(&["maint"], &["-disable"], &["Node maintenance is now disabled"])
-    }
-
-    /// A snapshot brings back a deleted key.
-    fn goes_back(&self) -> Result<()> {
-        self.says(&["kv", "put"], &["kept", "yes"], &["Success!"])?;
-        self.says(&["snapshot", "save"], &["all.snap"], &["Saved and verified snapshot to index "])?;
-        self.says(&["snapshot", "inspect"], &["all.snap"], &["Index", "Term"])?;
-        self.says(&["kv", "delete"], &["kept"], &["Success! Deleted key: kept"])?;
-        self.says(&["snapshot", "restore"], &["all.snap"], &["Restored snapshot"])?;
-        self.says(&["kv", "get"], &["kept"], &["yes\n"])
-    }
-
-    /// The service mesh is off: nothing can be configured, and there are no intentions.
-    fn finds_no_mesh(&self) -> Result<()> {
-        let commands: [(&[&str], &str); 4] = [
-            (&["connect", "ca", "get-config"], "Connect must be enabled"),
-            (&["connect", "ca", "set-config", "-config-file=web.json"], "Connect must be enabled"),
-            (&["intention", "create", "web", "db"], "Connect must be enabled"),
-            (&["intention", "get", "web", "db"], "not found"),
-        ];
-        for (command, why) in commands {
-            let answer = self.run(command, &[]);
-            let is_told = answer.as_ref().is_err_and(|error| error.to_string().contains(why));
-            wait::check(is_told, || format!("{command:?}: {answer:?}"))?;
-        }
-        Ok(())
-    }
-
-    fn debugs(&self, mut debug: Process) -> Result<()> {
-        wait::check(debug.wait(Duration::from_secs(60))?.success(), || debug.log())?;
-        wait::check(debug.log().contains("Saved debug archive: found.tar.gz"), || debug.log())?;
-        let listed =
-            std::process::Command::new("tar").args(["-tzf", "found.tar.gz"]).current_dir(self.folder).output()?;
-        let files = String::from_utf8_lossy(&listed.stdout);
-        for name in ["agent.json", "host.json", "cluster.json", "consul.log", "metrics.json"] {
-            wait::check(files.lines().any(|file| file.ends_with(name)), || format!("no {name} in {files}"))?;
-        }
-        Ok(())
-    }
+    // The real agent does not show when `monitor` is connected, so log new lines until one of them appears.
+    wait::until("a new line", SETTLE_TIMEOUT, || {
+        cli.run("services deregister -id=late")?;
+        cli.run("services register -name=late")?;
+        has(&monitor.log(), &synced("late"))
+    })
 }
 
-/// Waits until a command has printed `words`.
-fn shows(process: &Process, words: &str) -> Result<()> {
-    wait::until(&format!("{words:?}"), SETTLE_TIMEOUT, || wait::check(process.log().contains(words), || process.log()))
+fn shows_the_cluster(cli: &Cli, name: &str) -> Result<()> {
+    // An agent that is alive stays in the cluster, whoever wants it to leave.
+    cli.run(&["force-leave", name])?;
+    says(cli, "members", &[name, "alive", "server", "dc1"])?;
+    says(cli, "info", &["agent:\n", "raft:\n", "\tstate = Leader\n", "serf_lan:\n", "\tmembers = 1\n"])?;
+    says(cli, "catalog nodes -detailed", &[name, "lan="])?;
+    says(cli, "catalog services", &["consul\n", "early\n"])?;
+    says(cli, "catalog datacenters", &["dc1\n"])?;
+    says(cli, "operator raft list-peers", &[name, "leader", "true"])
+}
+
+/// `watch` runs its child at every change, for each type.
+fn watches(cli: &Cli, cluster: &Cluster) -> Result<()> {
+    change(cli, cluster, "first")?;
+    let types = [
+        "-type=key -key=watched/key",
+        "-type=keyprefix -prefix=watched/",
+        "-type=services",
+        "-type=nodes",
+        "-type=service -service=web -tag=web",
+        "-type=checks -service=web",
+        "-type=event -name=deploy",
+    ];
+    let start = |(number, flags)| spawn(cli, &format!("watch-{number}"), &format!("watch {flags} cat"));
+    let watches = types.iter().enumerate().map(start).collect::<Result<Vec<_>>>()?;
+    for word in ["first", "second"] {
+        let coded = STANDARD.encode(word);
+        for watch in &watches {
+            wait::until(&format!("the {word} news"), SETTLE_TIMEOUT, || {
+                let log = watch.log();
+                wait::check(log.contains(word) || log.contains(&coded), || log)
+            })?;
+        }
+        if word == "first" {
+            change(cli, cluster, "second")?;
+        }
+    }
+    Ok(())
+}
+
+/// Changes everything that is watched, with commands if there are any for it, and otherwise by HTTP.
+fn change(cli: &Cli, cluster: &Cluster, word: &str) -> Result<()> {
+    says(cli, &["kv", "put", "watched/key", word], &["Success! Data written to: watched/key"])?;
+    let service = json!({"service": {"name": "web", "tags": ["web", word], "check": {"ttl": "600s", "notes": word}}});
+    fs::write(cluster.path("web.json"), service.to_string())?;
+    says(cli, "services register web.json", &["Registered service: web"])?;
+    cluster
+        .put("/v1/catalog/register", &json!({"Node": "other", "Address": "192.0.2.1", "NodeMeta": {"word": word}}))?;
+    says(cli, &["event", "-name=deploy", word], &["Event ID: "])
+}
+
+/// `lock` keeps out the commands of the other program, too. The next one gets the lock when the first child ends.
+fn locks(cli: &Cli, other: &Cli, cluster: &Cluster) -> Result<()> {
+    let holder = hold(cli, "holder", &["jobs/backup"])?;
+    holder.wait_for_log("holder has it", SETTLE_TIMEOUT)?;
+    answers(cluster.server(), "/v1/kv/jobs/backup/.lock", |key| !text(&key[0], "Session").is_empty())?;
+    let stolen = other.run(&["lock", "-timeout=100ms", "jobs/backup", "echo stolen"]);
+    is_refused(stolen, "Shutdown triggered or timeout during lock acquisition")?;
+    let next = hold(other, "next", &["jobs/backup"])?;
+    release(cluster, "holder", holder)?;
+    next.wait_for_log("next has it", SETTLE_TIMEOUT)?;
+    release(cluster, "next", next)?;
+    has_status(cluster.server().http.ask("/v1/kv/jobs/?recurse")?, 404)
+}
+
+/// `lock -n=2` lets two holders have the lock at the same time, even if they are commands of different programs.
+fn locks_for_several(cli: &Cli, other: &Cli, cluster: &Cluster) -> Result<()> {
+    let limit = ["-n=2", "jobs/crawl"];
+    let holders = [("one", hold(cli, "one", &limit)?), ("two", hold(other, "two", &limit)?)];
+    for (name, holder) in &holders {
+        holder.wait_for_log(&format!("{name} has it"), SETTLE_TIMEOUT)?;
+    }
+    let third = cli.run(&["lock", "-n=2", "-timeout=100ms", "jobs/crawl", "echo stolen"]);
+    wait::check(third.is_err(), || format!("a third one has it: {third:?}"))?;
+    for (name, holder) in holders {
+        release(cluster, name, holder)?;
+    }
+    says(cli, &["lock", "-n=2", "jobs/crawl", "echo free"], &["free"])
+}
+
+/// Starts a child under a lock. It says `NAME has it`, and ends when there is a file `NAME.end`.
+fn hold(cli: &Cli, name: &str, lock: &[&str]) -> Result<Process> {
+    let child = format!("echo {name} has it; until [ -e {name}.end ]; do sleep 0.1; done");
+    spawn(cli, name, &[&["lock"], lock, &[&child]].concat())
+}
+
+/// Ends a child that `hold` has started, and waits until its command has released the lock.
+fn release(cluster: &Cluster, name: &str, mut holder: Process) -> Result<()> {
+    fs::write(cluster.path(&format!("{name}.end")), "")?;
+    wait::check(holder.wait(SETTLE_TIMEOUT)?.success(), || holder.log())
+}
+
+fn executes(cli: &Cli, name: &str) -> Result<()> {
+    let (script, line) = (format!("echo $((40 + 2)) of {name}"), format!("    {name}: 42 of {name}\n"));
+    let wanted = [line.as_str(), "1 / 1 node(s) completed / acknowledged\n"];
+    says(cli, &["exec", "-wait=500ms", "-wait-repl=10ms", &script], &wanted)
+}
+
+fn maintains(cli: &Cli, agent: &Agent) -> Result<()> {
+    says(cli, "maint -enable -reason=disks", &["Node maintenance is now enabled"])?;
+    says(cli, "maint -enable -service=web -reason=tests", &["Service maintenance is now enabled"])?;
+    says(cli, "maint", &["Node:\n", "Reason: disks", "Service:\n", "Reason: tests"])?;
+    agent.node(&agent.name).wait_for_check("_node_maintenance", "critical")?;
+    agent.node(&agent.name).wait_for_check("_service_maintenance:web", "critical")?;
+    says(cli, "maint -disable -service=web", &["Service maintenance is now disabled"])?;
+    says(cli, "maint -disable", &["Node maintenance is now disabled"])
+}
+
+/// A snapshot brings back a deleted key.
+fn goes_back(cli: &Cli) -> Result<()> {
+    says(cli, "kv put kept yes", &["Success!"])?;
+    says(cli, "snapshot save all.snap", &["Saved and verified snapshot to index "])?;
+    says(cli, "snapshot inspect all.snap", &["Index", "Term"])?;
+    says(cli, "kv delete kept", &["Success! Deleted key: kept"])?;
+    says(cli, "snapshot restore all.snap", &["Restored snapshot"])?;
+    says(cli, "kv get kept", &["yes\n"])
+}
+
+/// The service mesh is off: nothing can be configured, and there are no intentions.
+fn finds_no_mesh(cli: &Cli) -> Result<()> {
+    is_refused(cli.run("connect ca get-config"), "Connect must be enabled")?;
+    is_refused(cli.run("connect ca set-config -config-file=web.json"), "Connect must be enabled")?;
+    is_refused(cli.run("intention create web db"), "Connect must be enabled")?;
+    is_refused(cli.run("intention get web db"), "not found")
+}
+
+fn debugs(mut debug: Process, cluster: &Cluster) -> Result<()> {
+    wait::check(debug.wait(Duration::from_secs(60))?.success(), || debug.log())?;
+    has(&debug.log(), "Saved debug archive: found.tar.gz")?;
+    let files = output(Command::new("tar").arg("-tzf").arg(cluster.path("found.tar.gz")))?;
+    for name in ["agent.json", "host.json", "cluster.json", "consul.log", "metrics.json"] {
+        wait::check(files.lines().any(|file| file.ends_with(name)), || format!("no {name} in {files}"))?;
+    }
+    Ok(())
 }

@@ -1,14 +1,16 @@
 //! Two datacenters, each with servers of one kind, form a federation. All servers know each other, and each side
 //! answers for the other.
 
-use std::process::Command;
+use serde_json::json;
 
-use serde_json::{Value, json};
-
-use super::KEY;
+use super::{
+    keys::keyring,
+    steps::{NEW_KEY, answers, has_status, ipv4, other_than, printed, wait_for_answer, wait_for_record, wait_for_rows},
+};
 use crate::{
     Result,
-    cluster::{Agent, LEAVE_TIMEOUT, Role, SETTLE_TIMEOUT, Status},
+    cli::has,
+    cluster::{Agent, Cluster, KEY, LEAVE_TIMEOUT, Role, SETTLE_TIMEOUT, Status},
     dns::{self, Record},
     http::{list, text},
     ports::Network,
@@ -16,63 +18,60 @@ use crate::{
     wait,
 };
 
-/// 32 bytes in base64.
-const NEW: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
-
 /// A datacenter: its servers, and a client of the other kind.
 struct Site {
     datacenter: &'static str,
-    servers: Vec<Agent>,
-    client: Agent,
+    cluster: Cluster,
 }
 
 /// Starts servers of one kind, and a client of the other kind. The first server joins the WAN pool at the address
 /// `wan`, if there is one.
 fn site(datacenter: &'static str, kind: Program, count: u8, wan: Option<String>) -> Result<Site> {
-    let network = Network::free()?;
-    let settings = |wan: Option<&String>| {
-        json!({
-            "datacenter": datacenter,
-            "encrypt": KEY,
-            "retry_join_wan": wan.into_iter().collect::<Vec<_>>(),
-            "retry_interval_wan": "1s",
-            "leave_on_terminate": true,
-            // Use the times of a LAN. The WAN profile allows for links around the world, and waits long for other
-            // members to confirm a suspicion.
-            "gossip_wan": {
-                "probe_interval": "1s", "probe_timeout": "500ms", "gossip_interval": "200ms", "suspicion_mult": 2,
-            },
-        })
-    };
-    let mut servers = Vec::new();
-    for host in 1..=count {
+    let settings = json!({
+        "datacenter": datacenter,
+        "retry_interval_wan": "1s",
+        "leave_on_terminate": true,
+        // Use the times of a LAN. The WAN profile allows for links around the world, and waits long for other
+        // members to confirm a suspicion.
+        "gossip_wan": {
+            "probe_interval": "1s", "probe_timeout": "500ms", "gossip_interval": "200ms", "suspicion_mult": 2,
+        },
+    });
+    let cluster = Cluster::plain()
+        .program(kind)
+        .servers(count)
+        .client(other_than(kind))
+        .encrypted()
+        .settings(settings)
         // Only the first server knows the address. The others must learn about the other site from it.
-        let wan = wan.as_ref().filter(|_| host == 1);
-        servers.push(Agent::start(network, host, kind, Role::Server(count), &settings(wan))?);
-    }
-    let other = if kind == Program::Consul { Program::Lictor } else { Program::Consul };
-    let client = Agent::start(network, count + 1, other, Role::Client(count), &settings(None))?;
-    for server in &mut servers {
-        server.ready()?;
-    }
-    Ok(Site { datacenter, servers, client })
+        .settings_of(|_, host| json!({"retry_join_wan": Vec::from_iter(wan.as_ref().filter(|_| host == 1))}))
+        .start()?;
+    Ok(Site { datacenter, cluster })
 }
 
 impl Site {
-    /// The site's agents, servers first.
-    fn agents(&self) -> impl Iterator<Item = &Agent> {
-        self.servers.iter().chain([&self.client])
+    fn client(&self) -> &Agent {
+        &self.cluster.clients[0]
     }
 
-    /// Names of its servers in the WAN pool.
-    fn names(&self) -> impl Iterator<Item = String> {
-        self.servers.iter().map(|server| format!("{}.{}", server.name, self.datacenter))
+    /// Its servers as members of the WAN pool with this status.
+    fn members(&self, status: Status) -> Vec<(String, Status)> {
+        self.cluster.servers.iter().map(|server| (format!("{}.{}", server.name, self.datacenter), status)).collect()
+    }
+
+    /// The WAN address of its first server.
+    fn wan_address(&self) -> String {
+        format!("{}:{}", self.cluster.server().address(), self.cluster.network.ports.serf_wan)
     }
 }
 
-/// The WAN address of a server.
-fn wan_address(agent: &Agent) -> String {
-    format!("{}:{}", agent.network.address(agent.host), agent.network.ports.serf_wan)
+/// Waits until all servers of both sites see each other alive in the WAN pool.
+fn wait_for_one_pool(one: &Site, two: &Site) -> Result<()> {
+    let all = [one.members(Status::Alive), two.members(Status::Alive)].concat();
+    for server in one.cluster.servers.iter().chain(&two.cluster.servers) {
+        wait::until("all servers in the WAN pool", SETTLE_TIMEOUT, || sees_wan(server, &all))?;
+    }
+    Ok(())
 }
 
 /// Checks that `agent` sees exactly `wanted` in the WAN pool.
@@ -112,16 +111,12 @@ pub fn gives_up(kind: Program) -> Result<()> {
 
 /// Federates two sites, each with its kind and number of servers. The second one finds the first by its settings. If
 /// both have one server, the first one is told on the command line where the second is.
-///
-/// # Errors
-///
-/// When something is not as expected. The message says what.
 pub fn federates(first: (Program, u8), second: (Program, u8)) -> Result<()> {
     let one = site("dc1", first.0, first.1, None)?;
     let told = first.1 == 1 && second.1 == 1;
-    let mut two = site("dc2", second.0, second.1, (!told).then(|| wan_address(&one.servers[0])))?;
+    let mut two = site("dc2", second.0, second.1, (!told).then(|| one.wan_address()))?;
     if told {
-        let said = cli(first.0, &one.servers[0], &["join"], &["-wan", &wan_address(&two.servers[0])])?;
+        let said = printed(first.0, one.cluster.server(), &["join", "-wan", &two.wan_address()])?;
         wait::check(said == "Successfully joined cluster by contacting 1 nodes.\n", || said.clone())?;
     }
     everybody_is_known(&one, &two)?;
@@ -132,9 +127,9 @@ pub fn federates(first: (Program, u8), second: (Program, u8)) -> Result<()> {
         events(asker, owner)?;
         snapshots(asker, owner)?;
     }
-    rotates(&one, &two, KEY, NEW)?;
-    rotates(&two, &one, NEW, KEY)?;
-    if two.servers.len() > 1 {
+    rotates(&one, &two, KEY, NEW_KEY)?;
+    rotates(&two, &one, NEW_KEY, KEY)?;
+    if two.cluster.servers.len() > 1 {
         leaves(&one, &mut two)?;
     }
     dies_and_returns(&one, &mut two)
@@ -142,34 +137,24 @@ pub fn federates(first: (Program, u8), second: (Program, u8)) -> Result<()> {
 
 /// All servers see each other, and list both datacenters, their own first.
 fn everybody_is_known(one: &Site, two: &Site) -> Result<()> {
-    let all: Vec<_> = one.names().chain(two.names()).map(|name| (name, Status::Alive)).collect();
+    wait_for_one_pool(one, two)?;
+    let all = [one.members(Status::Alive), two.members(Status::Alive)].concat();
+    let rtt = format!("rtt -wan {} {}", all[0].0, all[all.len() - 1].0);
     for (ours, theirs) in [(one, two), (two, one)] {
-        for server in &ours.servers {
-            wait::until("all servers in the WAN pool", SETTLE_TIMEOUT, || sees_wan(server, &all))?;
-        }
-        wait::until("the client's server", SETTLE_TIMEOUT, || ours.servers[0].sees(&ours.client.name, Status::Alive))?;
-        for agent in ours.agents() {
-            wait::until("both datacenters", SETTLE_TIMEOUT, || {
-                let names = agent.http.get("/v1/catalog/datacenters")?;
-                wait::check(names == json!([ours.datacenter, theirs.datacenter]), || {
-                    format!("{} says {names}", agent.name)
+        let both = json!([ours.datacenter, theirs.datacenter]);
+        for agent in ours.cluster.agents() {
+            wait_for_answer(agent, "/v1/catalog/datacenters", |names| *names == both)?;
+            wait_for_answer(agent, "/v1/coordinate/datacenters", |places| {
+                [ours, theirs].iter().all(|site| {
+                    let row = list(places).iter().find(|row| text(row, "Datacenter") == site.datacenter);
+                    row.is_some_and(|row| list(&row["Coordinates"]).len() == site.cluster.servers.len())
                 })
-            })?;
-            wait::until("where all servers are", SETTLE_TIMEOUT, || {
-                let places = agent.http.get("/v1/coordinate/datacenters")?;
-                let known = |site: &Site| {
-                    let row = list(&places).iter().find(|row| text(row, "Datacenter") == site.datacenter);
-                    row.map_or(0, |row| list(&row["Coordinates"]).len())
-                };
-                let complete = known(ours) == ours.servers.len() && known(theirs) == theirs.servers.len();
-                wait::check(complete, || format!("{} says {places}", agent.name))
             })?;
         }
         // A client is no member of the WAN pool.
-        wait::until("a client's answer", SETTLE_TIMEOUT, || sees_wan(&ours.client, &[]))?;
-        let estimate = cli(Program::Consul, &ours.servers[0], &["rtt", "-wan"], &[&all[0].0, &all[all.len() - 1].0])?;
-        wait::check(estimate.contains("using WAN coordinates"), || estimate.clone())?;
-        cli(Program::Lictor, &ours.servers[0], &["rtt", "-wan"], &[&all[0].0, &all[all.len() - 1].0])?;
+        wait::until("a client's answer", SETTLE_TIMEOUT, || sees_wan(ours.client(), &[]))?;
+        has(&printed(Program::Consul, ours.cluster.server(), &rtt)?, "using WAN coordinates")?;
+        printed(Program::Lictor, ours.cluster.server(), &rtt)?;
     }
     Ok(())
 }
@@ -177,17 +162,16 @@ fn everybody_is_known(one: &Site, two: &Site) -> Result<()> {
 /// Every agent of `asker` writes to `owner` and reads it back, over HTTP and by both command lines.
 fn keys(asker: &Site, owner: &Site) -> Result<()> {
     let there = owner.datacenter;
-    for (n, agent) in asker.agents().enumerate() {
+    for (n, agent) in asker.cluster.agents().enumerate() {
         let key = format!("from-{}-{n}", asker.datacenter);
         agent.http.put(&format!("/v1/kv/{key}?dc={there}"), "hello")?;
-        for (answerer, dc) in [(agent, there), (&owner.servers[0], there), (&owner.client, there)] {
-            let value = answerer.http.ask(&format!("/v1/kv/{key}?raw&consistent&dc={dc}"))?;
+        for answerer in [agent, owner.cluster.server(), owner.client()] {
+            let value = answerer.http.ask(&format!("/v1/kv/{key}?raw&consistent&dc={there}"))?;
             wait::check(value.body == "hello", || format!("{} has {value:?}", answerer.name))?;
         }
-        let here = agent.http.ask(&format!("/v1/kv/{key}?raw"))?;
-        wait::check(here.status == 404, || format!("{} has {here:?} at home", agent.name))?;
+        has_status(agent.http.ask(&format!("/v1/kv/{key}?raw"))?, 404)?;
         for kind in [Program::Consul, Program::Lictor] {
-            let value = cli(kind, agent, &["kv", "get"], &[&format!("-datacenter={there}"), &key])?;
+            let value = printed(kind, agent, &format!("kv get -datacenter={there} {key}"))?;
             wait::check(value == "hello\n", || format!("{kind:?} kv get says {value:?}"))?;
         }
         let unknown = agent.http.ask(&format!("/v1/kv/{key}?dc=nowhere"))?;
@@ -199,42 +183,28 @@ fn keys(asker: &Site, owner: &Site) -> Result<()> {
 
 /// A service of `owner`'s client is found from every agent of `asker`.
 fn services(asker: &Site, owner: &Site) -> Result<()> {
-    let (there, node) = (owner.datacenter, &owner.client.name);
+    let (there, node) = (owner.datacenter, &owner.client().name);
     let name = format!("only-{there}");
     let service = json!({ "Name": name, "Port": 8080, "Tags": ["v1"] });
-    owner.client.http.put("/v1/agent/service/register", &service.to_string())?;
+    owner.client().http.put("/v1/agent/service/register", &service.to_string())?;
     let target = format!("{node}.node.{there}.consul");
-    let std::net::IpAddr::V4(node_address) = owner.client.network.address(owner.client.host) else {
-        return Err("the network is not of IPv4".into());
-    };
-    for agent in asker.agents() {
-        wait::until("the service over HTTP", SETTLE_TIMEOUT, || {
-            let rows = agent.http.get(&format!("/v1/health/service/{name}?passing&dc={there}"))?;
-            let found = list(&rows).iter().any(|row| text(&row["Node"], "Node") == node);
-            wait::check(found, || format!("{} answers {rows}", agent.name))
+    for agent in asker.cluster.agents() {
+        wait_for_answer(agent, &format!("/v1/health/service/{name}?passing&dc={there}"), |rows| {
+            list(rows).iter().any(|row| text(&row["Node"], "Node") == node)
         })?;
-        let rows = agent.http.get(&format!("/v1/catalog/nodes?dc={there}"))?;
-        let found = list(&rows).iter().any(|row| text(row, "Node") == node && text(row, "Datacenter") == there);
-        wait::check(found, || format!("{} answers {rows}", agent.name))?;
+        answers(agent, &format!("/v1/catalog/nodes?dc={there}"), |rows| {
+            list(rows).iter().any(|row| text(row, "Node") == node && text(row, "Datacenter") == there)
+        })?;
         for question in [format!("{name}.service.{there}.consul"), format!("_{name}._v1.service.{there}.consul")] {
-            finds(agent, &question, &Record::Srv(8080, target.clone()))?;
+            wait_for_record(agent, &question, &Record::Srv(8080, target.clone()))?;
         }
-        finds(agent, &target, &Record::A(node_address))?;
+        wait_for_record(agent, &target, &Record::A(ipv4(owner.client())))?;
         for question in [format!("{name}.service.consul"), format!("{name}.service.nowhere.consul")] {
             let answer = dns::ask(agent.dns(), &question, dns::RecordType::Srv)?;
             wait::check(answer.code == NXDOMAIN, || format!("{} answers {question} with {answer:?}", agent.name))?;
         }
     }
     Ok(())
-}
-
-/// Waits until `agent` answers with `record`. DNS answers of followers may be a moment behind.
-fn finds(agent: &Agent, question: &str, record: &Record) -> Result<()> {
-    let kind = if matches!(record, Record::A(_)) { dns::RecordType::A } else { dns::RecordType::Srv };
-    wait::until("the answer over DNS", SETTLE_TIMEOUT, || {
-        let answer = dns::ask(agent.dns(), question, kind)?;
-        wait::check(answer.records.contains(record), || format!("{} answers {question} with {answer:?}", agent.name))
-    })
 }
 
 /// The response code for "no such name".
@@ -248,21 +218,21 @@ fn fails_over(asker: &Site, owner: &Site) -> Result<()> {
         ("nowhere", json!({ "Datacenters": ["nowhere"] })),
     ] {
         let service = json!({ "Service": format!("only-{}", owner.datacenter), "Failover": failover });
-        asker.servers[0].http.post("/v1/query", &json!({ "Name": name, "Service": service }).to_string())?;
+        asker.cluster.server().http.post("/v1/query", &json!({ "Name": name, "Service": service }).to_string())?;
     }
-    let target = format!("{}.node.{}.consul", owner.client.name, owner.datacenter);
-    for agent in asker.agents() {
+    let target = format!("{}.node.{}.consul", owner.client().name, owner.datacenter);
+    for agent in asker.cluster.agents() {
         for name in ["nearest", "named"] {
-            let found = agent.http.get(&format!("/v1/query/{name}/execute"))?;
-            let right = text(&found, "Datacenter") == owner.datacenter
-                && found["Failovers"] == 1
-                && list(&found["Nodes"]).iter().any(|row| text(&row["Node"], "Node") == owner.client.name);
-            wait::check(right, || format!("{} answers {found}", agent.name))?;
-            finds(agent, &format!("{name}.query.consul"), &Record::Srv(8080, target.clone()))?;
+            answers(agent, &format!("/v1/query/{name}/execute"), |found| {
+                text(found, "Datacenter") == owner.datacenter
+                    && found["Failovers"] == 1
+                    && list(&found["Nodes"]).iter().any(|row| text(&row["Node"], "Node") == owner.client().name)
+            })?;
+            wait_for_record(agent, &format!("{name}.query.consul"), &Record::Srv(8080, target.clone()))?;
         }
-        let found = agent.http.get("/v1/query/nowhere/execute")?;
-        let right = text(&found, "Datacenter") == asker.datacenter && list(&found["Nodes"]).is_empty();
-        wait::check(right, || format!("{} answers {found}", agent.name))?;
+        answers(agent, "/v1/query/nowhere/execute", |found| {
+            text(found, "Datacenter") == asker.datacenter && list(&found["Nodes"]).is_empty()
+        })?;
     }
     Ok(())
 }
@@ -272,21 +242,14 @@ fn events(asker: &Site, owner: &Site) -> Result<()> {
     let (name, there) = (format!("from-{}", asker.datacenter), owner.datacenter);
     let filtered = format!("{name}-filtered");
     let filters = format!("service=only-{there}&tag=v.");
-    asker.client.http.put(&format!("/v1/event/fire/{filtered}?dc={there}&{filters}"), "")?;
-    wait::until("the event with filters", SETTLE_TIMEOUT, || {
-        let events = owner.client.http.get(&format!("/v1/event/list?name={filtered}"))?;
-        wait::check(list(&events).len() == 1, || format!("{} has {events}", owner.client.name))
-    })?;
-    asker.client.http.put(&format!("/v1/event/fire/{name}?dc={there}"), "")?;
-    for agent in owner.agents() {
-        wait::until("the event", SETTLE_TIMEOUT, || {
-            let events = agent.http.get(&format!("/v1/event/list?name={name}"))?;
-            wait::check(list(&events).len() == 1, || format!("{} has {events}", agent.name))
-        })?;
+    asker.client().http.put(&format!("/v1/event/fire/{filtered}?dc={there}&{filters}"), "")?;
+    wait_for_rows(owner.client(), &format!("/v1/event/list?name={filtered}"), 1)?;
+    asker.client().http.put(&format!("/v1/event/fire/{name}?dc={there}"), "")?;
+    for agent in owner.cluster.agents() {
+        wait_for_rows(agent, &format!("/v1/event/list?name={name}"), 1)?;
     }
-    for server in &owner.servers {
-        let events = server.http.get(&format!("/v1/event/list?name={filtered}"))?;
-        wait::check(list(&events).is_empty(), || format!("{} has {events}", server.name))?;
+    for server in &owner.cluster.servers {
+        answers(server, &format!("/v1/event/list?name={filtered}"), |events| list(events).is_empty())?;
     }
     Ok(())
 }
@@ -294,20 +257,21 @@ fn events(asker: &Site, owner: &Site) -> Result<()> {
 /// `asker` saves and restores what `owner` holds.
 fn snapshots(asker: &Site, owner: &Site) -> Result<()> {
     let there = owner.datacenter;
-    let archive = asker.client.http.get_bytes(&format!("/v1/snapshot?dc={there}"))?;
-    owner.servers[0].http.put("/v1/kv/after-the-snapshot", "gone")?;
-    asker.client.http.put_bytes(&format!("/v1/snapshot?dc={there}"), &archive)?;
-    wait::until("what was restored", SETTLE_TIMEOUT, || {
-        let value = owner.servers[0].http.ask("/v1/kv/after-the-snapshot")?;
-        wait::check(value.status == 404, || format!("{value:?}"))
-    })
+    let archive = asker.client().http.get_bytes(&format!("/v1/snapshot?dc={there}"))?;
+    owner.cluster.server().http.put("/v1/kv/after-the-snapshot", "gone")?;
+    asker.client().http.put_bytes(&format!("/v1/snapshot?dc={there}"), &archive)?;
+    wait_for_absence(owner.cluster.server(), "/v1/kv/after-the-snapshot")
+}
+
+/// Waits until `agent` answers that there is no such key.
+fn wait_for_absence(agent: &Agent, path: &str) -> Result<()> {
+    wait::until(&format!("{path} at {}", agent.name), SETTLE_TIMEOUT, || has_status(agent.http.ask(path)?, 404))
 }
 
 /// The command `keyring`, run against one server, rotates the gossip key of all pools in both datacenters.
 fn rotates(here: &Site, there: &Site, old: &str, new: &str) -> Result<()> {
-    let server = &here.servers[0];
-    let tell = |flag: &str| cli(Program::Lictor, server, &["keyring"], &[flag]);
-    let count = |site: &Site| site.servers.len() + 1;
+    let server = here.cluster.server();
+    let tell = |flag: &str| keyring(Program::Lictor, server, &[flag]);
     let pools = |keys: &[&str]| {
         let lines = |pool: &str, members: usize| {
             let mut keys = keys.to_vec();
@@ -316,9 +280,9 @@ fn rotates(here: &Site, there: &Site, old: &str, new: &str) -> Result<()> {
             format!("\n{pool}:\n{lines}")
         };
         [
-            lines("WAN", here.servers.len() + there.servers.len()),
-            lines(&format!("{} (LAN)", here.datacenter), count(here)),
-            lines(&format!("{} (LAN)", there.datacenter), count(there)),
+            lines("WAN", here.cluster.servers.len() + there.cluster.servers.len()),
+            lines(&format!("{} (LAN)", here.datacenter), here.cluster.agents().count()),
+            lines(&format!("{} (LAN)", there.datacenter), there.cluster.agents().count()),
         ]
         .concat()
     };
@@ -333,10 +297,10 @@ fn rotates(here: &Site, there: &Site, old: &str, new: &str) -> Result<()> {
     tell(&format!("-use={new}"))?;
     tell(&format!("-remove={old}"))?;
     lists(&[new])?;
-    let local = cli(Program::Lictor, server, &["keyring"], &["-list", "-local-only"])?;
+    let local = keyring(Program::Lictor, server, &["-list", "-local-only"])?;
     wait::check(!local.contains("WAN") && local.matches("(LAN)").count() == 1, || local.clone())?;
     for site in [here, there] {
-        for server in &site.servers {
+        for server in &site.cluster.servers {
             wait::until("the key on disk", SETTLE_TIMEOUT, || {
                 let kept = std::fs::read_to_string(server.data("serf/remote.keyring"))?;
                 wait::check(kept.contains(new) && !kept.contains(old), || format!("{} keeps {kept}", server.name))
@@ -348,41 +312,29 @@ fn rotates(here: &Site, there: &Site, old: &str, new: &str) -> Result<()> {
 
 /// A server that leaves has left both pools, and the others continue to answer for their datacenter.
 fn leaves(one: &Site, two: &mut Site) -> Result<()> {
-    let gone = two.servers.len() - 1;
-    two.servers[gone].terminate()?;
-    let name = format!("{}.{}", two.servers[gone].name, two.datacenter);
-    let wanted: Vec<_> = one
-        .names()
-        .chain(two.names())
-        .map(|member| if member == name { (member, Status::Left) } else { (member, Status::Alive) })
-        .collect();
-    for server in one.servers.iter().chain(&two.servers[..gone]) {
+    let mut gone = two.cluster.servers.pop().ok_or("no server")?;
+    gone.terminate()?;
+    let left = vec![(format!("{}.{}", gone.name, two.datacenter), Status::Left)];
+    let wanted = [one.members(Status::Alive), two.members(Status::Alive), left].concat();
+    for server in one.cluster.servers.iter().chain(&two.cluster.servers) {
         wait::until("the leave in the WAN pool", LEAVE_TIMEOUT, || sees_wan(server, &wanted))?;
     }
-    for server in &two.servers[..gone] {
-        wait::until("the leave in the LAN pool", LEAVE_TIMEOUT, || server.sees(&two.servers[gone].name, Status::Left))?;
+    for server in &two.cluster.servers {
+        server.node(&gone.name).within(LEAVE_TIMEOUT).wait_for_status(Status::Left)?;
     }
-    for server in &one.servers {
-        wait::until("an answer of those that stay", SETTLE_TIMEOUT, || {
-            let value = server.http.ask(&format!("/v1/kv/none?dc={}", two.datacenter))?;
-            wait::check(value.status == 404, || format!("{} answers {value:?}", server.name))
-        })?;
+    for server in &one.cluster.servers {
+        wait_for_absence(server, &format!("/v1/kv/none?dc={}", two.datacenter))?;
     }
-    two.servers[gone].restart()?;
-    two.servers[gone].ready()?;
-    let wanted: Vec<_> = one.names().chain(two.names()).map(|member| (member, Status::Alive)).collect();
-    for server in one.servers.iter().chain(&two.servers) {
-        wait::until("the return to the WAN pool", SETTLE_TIMEOUT, || sees_wan(server, &wanted))?;
-    }
-    Ok(())
+    gone.restart()?;
+    gone.ready()?;
+    two.cluster.servers.push(gone);
+    wait_for_one_pool(one, two)
 }
 
 /// All servers of a datacenter die. The other datacenter reports that, and finds them again when they are back.
 fn dies_and_returns(one: &Site, two: &mut Site) -> Result<()> {
     const SERVFAIL: u8 = 2;
-    for server in &mut two.servers {
-        server.kill()?;
-    }
+    two.cluster.servers.iter_mut().try_for_each(Agent::kill)?;
     let question = format!("consul.service.{}.consul", two.datacenter);
     let path = format!("/v1/kv/none?dc={}", two.datacenter);
     let refuses = |agent: &Agent| -> Result<()> {
@@ -395,43 +347,17 @@ fn dies_and_returns(one: &Site, two: &mut Site) -> Result<()> {
         let answer = dns::ask(agent.dns(), &question, dns::RecordType::Srv)?;
         wait::check(answer.code == SERVFAIL, || format!("{} answers {answer:?}", agent.name))
     };
-    for agent in one.agents() {
+    for agent in one.cluster.agents() {
         wait::until("the refusal", SETTLE_TIMEOUT, || refuses(agent))?;
     }
-    let wanted: Vec<_> =
-        one.names().map(|name| (name, Status::Alive)).chain(two.names().map(|name| (name, Status::Failed))).collect();
-    for server in &one.servers {
+    let wanted = [one.members(Status::Alive), two.members(Status::Failed)].concat();
+    for server in &one.cluster.servers {
         wait::until("the failure in the WAN pool", SETTLE_TIMEOUT, || sees_wan(server, &wanted))?;
         refuses(server)?;
-        let names: Value = server.http.get("/v1/catalog/datacenters")?;
-        wait::check(list(&names).len() == 2, || format!("{} says {names}", server.name))?;
+        answers(server, "/v1/catalog/datacenters", |names| list(names).len() == 2)?;
     }
-    for server in &mut two.servers {
-        server.restart()?;
-    }
-    for server in &mut two.servers {
-        server.ready()?;
-    }
-    let wanted: Vec<_> = one.names().chain(two.names()).map(|name| (name, Status::Alive)).collect();
-    for server in one.servers.iter().chain(&two.servers) {
-        wait::until("the return to the WAN pool", SETTLE_TIMEOUT, || sees_wan(server, &wanted))?;
-    }
-    for agent in one.agents() {
-        wait::until("an answer of the returned", SETTLE_TIMEOUT, || {
-            let answer = agent.http.ask(&path)?;
-            wait::check(answer.status == 404, || format!("{} answers {answer:?}", agent.name))
-        })?;
-    }
-    Ok(())
-}
-
-/// Runs a command of `kind` against `agent`, and returns its output.
-fn cli(kind: Program, agent: &Agent, command: &[&str], args: &[&str]) -> Result<String> {
-    let address = format!("-http-addr={}:{}", agent.network.address(agent.host), agent.network.ports.http);
-    let output = Command::new(kind.program()?).args(command).arg(address).args(args).output()?;
-    if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{kind:?} {command:?} {args:?} against {}: {said}", agent.name).into());
-    }
-    Ok(String::from_utf8(output.stdout)?)
+    two.cluster.servers.iter_mut().try_for_each(Agent::restart)?;
+    two.cluster.ready()?;
+    wait_for_one_pool(one, two)?;
+    one.cluster.agents().try_for_each(|agent| wait_for_absence(agent, &path))
 }

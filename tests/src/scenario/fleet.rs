@@ -10,19 +10,16 @@ use agent_core::config::LOW_BANDWIDTH;
 use agent_embedded::provision::Settings;
 use serde_json::{Value, json};
 
-use super::{KEY, KEY_BYTES};
 use crate::{
     Result,
     bench::proc::Usage,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT, Status},
     http::{list, text},
-    ports::Network,
-    qemu::{self, Board, Button, Forward},
+    qemu::{Board, Button, LM3S6965EVB},
     subject::Program,
     wait,
 };
 
-const SERVERS: u8 = 3;
 /// Every board's checks: the report of its firmware, its membership, and its sensor.
 const CHECKS: [&str; 3] = ["board", "serfHealth", "temperature"];
 /// Time for all boards to register. Boards that start together register one after the other. If there is no leader,
@@ -34,34 +31,20 @@ const MIN_BANDWIDTH_TIME: Duration = Duration::from_secs(240);
 
 /// Three real servers, real clients, and the boards.
 struct Fleet {
-    servers: Vec<Agent>,
-    _clients: Vec<Agent>,
-    boards: BTreeMap<String, (Board, Forward)>,
+    cluster: Cluster,
+    boards: BTreeMap<String, Board>,
 }
 
 impl Fleet {
-    fn start(boards: u8, clients: u8) -> Result<Self> {
-        let agents = SERVERS + clients;
-        let network = Network::free()?;
-        let start = |role| move |host| Agent::start(network, host, Program::Consul, role, &json!({ "encrypt": KEY }));
-        let mut servers = (1..=SERVERS).map(start(Role::Server(SERVERS))).collect::<Result<Vec<_>>>()?;
-        servers.iter_mut().try_for_each(Agent::ready)?;
-        let mut clients = (SERVERS + 1..=agents).map(start(Role::Client(SERVERS))).collect::<Result<Vec<_>>>()?;
-        clients.iter_mut().try_for_each(Agent::ready)?;
-        let seeds: Vec<String> = servers.iter().map(|server| server.gossip().to_string()).collect();
-        let (hosts, mut boards) = (agents + 1..=agents + boards, BTreeMap::new());
-        for host in hosts {
-            let (name, forward) = (format!("board-{host:03}"), Forward::new(&network, host));
-            let (advertise, low_bandwidth) = (forward.advertise(), host == agents + 1);
-            let mut settings = Settings { node_name: &name, advertise, low_bandwidth, ..Settings::default() };
-            for seed in &seeds {
-                settings.seeds.push(seed).map_err(|_| "more than four seeds")?;
-            }
-            settings.keys.push(&KEY_BYTES).map_err(|_| "more than four keys")?;
-            let board = Board::start(host, qemu::Network::Forward(forward), &settings);
-            boards.insert(name.clone(), (board, forward));
+    fn start(count: u8, clients: u8) -> Result<Self> {
+        let cluster = Cluster::plain().program(Program::Consul).servers(3).clients(clients).encrypted().start()?;
+        let mut boards = BTreeMap::new();
+        for number in 1..=count {
+            let name = format!("board-{number:03}");
+            let settings = Settings { low_bandwidth: number == 1, ..cluster.board_settings(&name) };
+            boards.insert(name.clone(), cluster.add_board_with_settings(&LM3S6965EVB, settings)?);
         }
-        Ok(Fleet { servers, _clients: clients, boards })
+        Ok(Fleet { cluster, boards })
     }
 
     /// Checks that the catalog of `server` has every board with its address, its service and all of its checks. The
@@ -70,14 +53,14 @@ impl Fleet {
         let rows = server.http.get("/v1/health/service/thermo")?;
         let mut found: BTreeMap<&str, &Value> =
             list(&rows).iter().map(|row| (text(&row["Node"], "Node"), row)).collect();
-        for (name, (_, forward)) in &self.boards {
+        for (name, board) in &self.boards {
             let row = found.remove(name.as_str()).ok_or_else(|| format!("{} has no {name}", server.name))?;
             let mut checks: Vec<(&str, &str)> =
                 list(&row["Checks"]).iter().map(|check| (text(check, "CheckID"), text(check, "Status"))).collect();
             checks.sort_unstable();
             let wanted = CHECKS.map(|id| (id, if id == "temperature" { state } else { "passing" }));
             let is_right = checks == wanted
-                && text(&row["Node"], "Address") == forward.address.to_string()
+                && text(&row["Node"], "Address") == self.cluster.address_of(board).to_string()
                 && row["Service"]["Port"] == 8301
                 && row["Service"]["Tags"] == json!(["celsius"]);
             wait::check(is_right, || format!("{} has of {name}: {row}", server.name))?;
@@ -86,17 +69,17 @@ impl Fleet {
     }
 
     fn usage(&self) -> Result<Vec<Usage>> {
-        self.boards.values().map(|(board, _)| Usage::of(board.id())).collect()
+        self.boards.values().map(|board| Usage::of(board.id())).collect()
     }
 
     /// Checks for `span` that no server declares a board failed, and that the catalog is right.
     fn is_calm(&self, span: Duration, figures: &mut Figures) -> Result<()> {
-        let costs = || self.boards.values().take(2).map(|(board, _)| cost(board)).collect::<Result<Vec<_>>>();
+        let costs = || self.boards.values().take(2).map(cost).collect::<Result<Vec<_>>>();
         let (before, costs_before, start) = (self.usage()?, costs()?, Instant::now());
         wait::holds("the boards' good standing", span, || {
-            self.servers.iter().try_for_each(|server| self.is_right(server, "passing"))
+            self.cluster.servers.iter().try_for_each(|server| self.is_right(server, "passing"))
         })?;
-        for server in &self.servers {
+        for server in &self.cluster.servers {
             // A board may have failed and come back between two checks.
             let log = server.log();
             let missed = log.lines().find(|line| line.contains("EventMemberFailed"));
@@ -126,19 +109,18 @@ impl Fleet {
         wait::check(span < MIN_BANDWIDTH_TIME || is_thrifty, || {
             "the first board's link costs more than it may".into()
         })?;
-        self.boards.values().next().ok_or("a board")?.0.note_stack()
+        self.boards.values().next().ok_or("a board")?.note_stack()
     }
 
     /// Every board calls a random server. If that server dies, the board continues with another one.
     fn outlives_a_server(&mut self, figures: &mut Figures) -> Result<()> {
-        let mut dead = self.servers.remove(0);
-        dead.kill()?;
-        for (board, _) in self.boards.values_mut() {
+        self.cluster.servers[0].kill()?;
+        for board in self.boards.values_mut() {
             board.set_sensor(345);
         }
         let start = Instant::now();
         wait::until("the boards' warnings through other servers", REGISTRATION_TIMEOUT, || {
-            self.is_right(&self.servers[0], "warning")
+            self.is_right(self.cluster.server(), "warning")
         })?;
         let seconds = start.elapsed().as_secs_f64();
         figures.add(format!("all boards' checks have followed {seconds:.1} s after a server's end"));
@@ -173,15 +155,11 @@ fn cost(board: &Board) -> Result<[f64; 3]> {
 }
 
 /// Runs `boards` boards beside three real servers and `clients` real clients, for `span`. Then a server dies.
-///
-/// # Errors
-///
-/// When something is not as expected. The message says what.
 pub fn stands(boards: u8, clients: u8, span: Duration) -> Result<()> {
     let (mut fleet, mut figures) = (Fleet::start(boards, clients)?, Figures::default());
     let start = Instant::now();
     wait::until("all boards in the catalog", REGISTRATION_TIMEOUT, || {
-        fleet.servers.iter().try_for_each(|server| fleet.is_right(server, "passing"))
+        fleet.cluster.servers.iter().try_for_each(|server| fleet.is_right(server, "passing"))
     })?;
     let seconds = start.elapsed().as_secs_f64();
     figures.add(format!("all boards were in the catalog {seconds:.1} s after the last had started"));
@@ -189,7 +167,7 @@ pub fn stands(boards: u8, clients: u8, span: Duration) -> Result<()> {
     // The next leader removes nodes that it does not know as members. With a busy processor, gossip takes a while.
     wait::until("all boards among the members", REGISTRATION_TIMEOUT, || {
         let knows_all = |server: &Agent| fleet.boards.keys().try_for_each(|name| server.sees(name, Status::Alive));
-        fleet.servers.iter().try_for_each(knows_all)
+        fleet.cluster.servers.iter().try_for_each(knows_all)
     })?;
     fleet.outlives_a_server(&mut figures)?;
     figures.keep()

@@ -3,13 +3,12 @@
 
 use serde_json::{Value, json};
 
-use super::acls::{ROOT, token};
+use super::steps::{answers, wait_for_answer};
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cluster::{Agent, Cluster, Role, SETTLE_TIMEOUT},
     dns,
     http::{list, text},
-    ports::Network,
     subject::Program,
     wait,
 };
@@ -17,83 +16,71 @@ use crate::{
 const SEE_ALL: &str = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
 const WEB: &str = "/v1/health/service/web";
 
+/// Returns the accessor of the token with this secret.
+fn accessor(cluster: &Cluster, secret: &str) -> Result<String> {
+    Ok(text(&cluster.server().http.with_token(secret).get("/v1/acl/token/self")?, "AccessorID").to_owned())
+}
+
 /// Deletes the token with this secret.
-fn delete(server: &Agent, secret: &str) -> Result<()> {
-    let known = server.http.get(&format!("/v1/acl/token/self?token={secret}"))?;
-    server.http.delete(&format!("/v1/acl/token/{}?token={ROOT}", text(&known, "AccessorID")))?;
-    Ok(())
+fn delete(cluster: &Cluster, secret: &str) -> Result<()> {
+    cluster.request("DELETE", &format!("/v1/acl/token/{}", accessor(cluster, secret)?), "").map(drop)
 }
 
-/// The checks of the service `web` in the catalog.
-fn checks(server: &Agent) -> Result<Vec<Value>> {
-    let rows = server.http.get(&format!("{WEB}?token={ROOT}"))?;
-    Ok(list(&rows).iter().flat_map(|row| list(&row["Checks"]).to_vec()).collect())
-}
-
-fn has_check(server: &Agent, id: &str, status: &str) -> Result<()> {
-    let checks = checks(server)?;
-    let found = checks.iter().any(|check| text(check, "CheckID") == id && text(check, "Status") == status);
-    wait::check(found, || format!("no {status} check {id}: {checks:?}"))
+/// Returns the status of a check in an answer to [`WEB`], if that has the check.
+fn status_of<'a>(rows: &'a Value, id: &str) -> Option<&'a str> {
+    let mut checks = list(rows).iter().flat_map(|row| list(&row["Checks"]));
+    checks.find(|check| check["CheckID"] == id).map(|check| text(check, "Status"))
 }
 
 /// Starts a server of this kind, and a client of Lictor without `acl.enabled`. Tokens are used there, and lose their
 /// rights.
-///
-/// # Errors
-/// When something is not as expected. The message says what.
 pub fn end_soon(kind: Program) -> Result<()> {
-    let network = Network::free()?;
-    let acl = json!({"enabled": true, "default_policy": "deny", "tokens": {"master": ROOT, "agent": ROOT}});
-    let server = Agent::start(network, 1, kind, Role::Server(1), &json!({ "acl": acl }))?;
-    let of_node = wait::until("the first token", SETTLE_TIMEOUT, || {
-        token(&server, "node", r#"node_prefix "" { policy = "write" } service_prefix "" { policy = "read" }"#)
-    })?;
-    let of_all = token(&server, "all", SEE_ALL)?;
-    let acl = json!({"tokens": {"agent": of_node, "default": of_all}});
-    let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({ "acl": acl }))?;
-    borrowed_tokens(&server, &mut client)?;
-    kept_answers(&server, &client)?;
-    kept_names(&server, &client, &of_all)
+    let cluster = Cluster::plain().program(kind).acls().start()?;
+    let of_node =
+        cluster.create_token("node", r#"node_prefix "" { policy = "write" } service_prefix "" { policy = "read" }"#)?;
+    let of_all = cluster.create_token("all", SEE_ALL)?;
+    let tokens = json!({"master": null, "agent": of_node, "default": of_all});
+    let settings = json!({"acl": {"enabled": null, "default_policy": null, "tokens": tokens}});
+    let mut client = cluster.start_agent(Program::Lictor, Role::Client(1), &settings)?;
+    borrowed_tokens(&cluster, &mut client)?;
+    kept_answers(&cluster, &client)?;
+    kept_names(&cluster, &client, &of_all)
 }
 
 /// A check is only written with the token of its service if it came with the service, also after a restart.
-fn borrowed_tokens(server: &Agent, client: &mut Agent) -> Result<()> {
-    let owner = token(server, "owner", r#"service "web" { policy = "write" } node_prefix "" { policy = "read" }"#)?;
+fn borrowed_tokens(cluster: &Cluster, client: &mut Agent) -> Result<()> {
+    let server = cluster.server();
+    let rules = r#"service "web" { policy = "write" } node_prefix "" { policy = "read" }"#;
+    let owner = client.http.with_token(&cluster.create_token("owner", rules)?);
     let own = json!({"CheckID": "own", "TTL": "1h", "Status": "passing"});
     let web = json!({"Name": "web", "Port": 80, "Checks": [own]}).to_string();
-    wait::until("the client", SETTLE_TIMEOUT, || {
-        client.http.put(&format!("/v1/agent/service/register?token={owner}"), &web)
-    })?;
-    wait::until("the service", SETTLE_TIMEOUT, || has_check(server, "own", "passing"))?;
+    wait::until("the client", SETTLE_TIMEOUT, || owner.put("/v1/agent/service/register", &web))?;
+    wait_for_answer(server, WEB, |rows| status_of(rows, "own") == Some("passing"))?;
     let check =
         |name: &str, status: &str| json!({"Name": name, "ServiceID": "web", "TTL": "1h", "Status": status}).to_string();
     client.http.put("/v1/agent/check/register", &check("strange", "critical"))?;
     // The agent writes its checks in the order of their registration.
-    client.http.put(&format!("/v1/agent/check/register?token={owner}"), &check("known", "passing"))?;
-    wait::until("the check of the owner", SETTLE_TIMEOUT, || has_check(server, "known", "passing"))?;
+    owner.put("/v1/agent/check/register", &check("known", "passing"))?;
+    wait_for_answer(server, WEB, |rows| status_of(rows, "known") == Some("passing"))?;
     for status in ["warning", "passing"] {
-        let checks = checks(server)?;
-        wait::check(checks.iter().all(|check| text(check, "CheckID") != "strange"), || format!("{checks:?}"))?;
+        answers(server, WEB, |rows| status_of(rows, "strange").is_none())?;
         client.kill()?;
         client.restart()?;
         let verb = if status == "passing" { "pass" } else { "warn" };
         wait::until("the client", SETTLE_TIMEOUT, || client.http.put(&format!("/v1/agent/check/{verb}/own"), ""))?;
-        wait::until("the state after a restart", SETTLE_TIMEOUT, || has_check(server, "own", status))?;
+        wait_for_answer(server, WEB, |rows| status_of(rows, "own") == Some(status))?;
     }
     // Nobody has reported this one since the restart.
     client.http.put("/v1/agent/check/deregister/known", "")?;
-    wait::until("one check", SETTLE_TIMEOUT, || {
-        let checks = checks(server)?;
-        wait::check(checks.iter().all(|check| text(check, "CheckID") != "known"), || format!("{checks:?}"))
-    })
+    wait_for_answer(server, WEB, |rows| status_of(rows, "known").is_none())
 }
 
 /// Cached answers end with the token or its policy, long before the background read of the cache does.
-fn kept_answers(server: &Agent, client: &Agent) -> Result<()> {
+fn kept_answers(cluster: &Cluster, client: &Agent) -> Result<()> {
     let query = json!({"Name": "web", "Service": {"Service": "web"}}).to_string();
-    server.http.post(&format!("/v1/query?token={ROOT}"), &query)?;
+    cluster.request("POST", "/v1/query", &query)?;
     let rules = format!(r#"{SEE_ALL} query_prefix "" {{ policy = "read" }}"#);
-    let (deleted, poor) = (token(server, "deleted", &rules)?, token(server, "poor", &rules)?);
+    let (deleted, poor) = (cluster.create_token("deleted", &rules)?, cluster.create_token("poor", &rules)?);
     // What each answer contains if the token may see the service.
     let paths = [
         (WEB, r#""Port":80"#),
@@ -110,11 +97,10 @@ fn kept_answers(server: &Agent, client: &Agent) -> Result<()> {
             })?;
         }
     }
-    delete(server, &deleted)?;
-    let known = server.http.get(&format!("/v1/acl/token/self?token={poor}"))?;
-    let accessor = text(&known, "AccessorID");
-    let without = json!({"AccessorID": accessor, "SecretID": poor, "Policies": []}).to_string();
-    server.http.put(&format!("/v1/acl/token/{accessor}?token={ROOT}"), &without)?;
+    delete(cluster, &deleted)?;
+    let accessor = accessor(cluster, &poor)?;
+    let without = json!({"AccessorID": accessor, "SecretID": poor, "Policies": []});
+    cluster.put(&format!("/v1/acl/token/{accessor}"), &without)?;
     for (path, seen) in paths {
         wait::until(path, SETTLE_TIMEOUT, || {
             let (first, second) = (ask(path, &deleted)?, ask(path, &poor)?);
@@ -125,13 +111,13 @@ fn kept_answers(server: &Agent, client: &Agent) -> Result<()> {
 }
 
 /// Old DNS answers are for the time without servers. Here, the server refuses the client's default token.
-fn kept_names(server: &Agent, client: &Agent, default: &str) -> Result<()> {
+fn kept_names(cluster: &Cluster, client: &Agent, default: &str) -> Result<()> {
     let ask = || dns::ask_marked(client.dns(), "web.service.consul");
     wait::until("the name", SETTLE_TIMEOUT, || {
         let (answer, _) = ask()?;
         wait::check(answer.code == 0 && answer.records.len() == 1, || format!("{answer:?}"))
     })?;
-    delete(server, default)?;
+    delete(cluster, default)?;
     const SERVFAIL: u8 = 2;
     wait::until("the refusal", SETTLE_TIMEOUT, || {
         let (answer, is_marked) = ask()?;

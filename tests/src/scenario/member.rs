@@ -8,10 +8,10 @@ use std::{
 use agent_embedded::provision::Settings;
 use serde_json::{Value, json};
 
-use super::KEY_BYTES;
+use super::steps::printed;
 use crate::{
     Result,
-    cluster::{Agent, Role},
+    cluster::{Agent, KEY_BYTES, Role},
     http::{list, text},
     ports::Network,
     qemu::{self, Board, Button, Forward},
@@ -62,40 +62,15 @@ enum Runs {
     Serf(Serf),
     Lictor(Agent),
     Board(Board),
-    Nothing,
 }
 
 impl Member {
-    /// Starts it as host `host` of `network`. `key` is none or [`super::KEY`].
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started.
+    /// Starts it as host `host` of `network`. `key` is none or [`KEY`](crate::cluster::KEY).
     pub fn start(subject: Subject, network: Network, host: u8, key: Option<&'static str>) -> Result<Self> {
-        let mut member = Member { name: String::new(), subject, host, network, key, runs: Runs::Nothing };
-        member.run()?;
-        Ok(member)
-    }
-
-    /// Starts it again after its end. Lictor keeps its data directory, but the other programs start without any state.
-    ///
-    /// # Errors
-    ///
-    /// As [`Member::start`].
-    pub fn restart(&mut self) -> Result<()> {
-        match &mut self.runs {
-            Runs::Lictor(agent) => agent.restart(),
-            _ => self.run(),
-        }
-    }
-
-    fn run(&mut self) -> Result<()> {
-        let (network, host, key) = (self.network, self.host, self.key);
         let seed = format!("{}:{}", network.address(1), network.ports.serf_lan);
-        self.runs = Runs::Nothing; // the old process must free its ports first
-        (self.name, self.runs) = match self.subject {
+        let (name, runs) = match subject {
             Subject::Serf | Subject::NewSerf => {
-                let program = if self.subject == Subject::Serf { "serf" } else { "serf-0.10" };
+                let program = if subject == Subject::Serf { "serf" } else { "serf-0.10" };
                 let serf = Serf::start(network, host, program, key)?;
                 if host != 1 {
                     serf.call(&["join", &seed])?;
@@ -127,6 +102,16 @@ impl Member {
                 (name.clone(), Runs::Board(board))
             }
         };
+        Ok(Member { name, subject, host, network, key, runs })
+    }
+
+    /// Starts it again after [`Member::kill`]. Lictor keeps its data directory, but the other programs start without any
+    /// state.
+    pub fn restart(&mut self) -> Result<()> {
+        match &mut self.runs {
+            Runs::Lictor(agent) => agent.restart()?,
+            _ => *self = Member::start(self.subject, self.network, self.host, self.key)?,
+        }
         Ok(())
     }
 
@@ -136,7 +121,6 @@ impl Member {
             Runs::Serf(serf) => serf.log(),
             Runs::Lictor(agent) => agent.log(),
             Runs::Board(board) => board.log(),
-            Runs::Nothing => String::new(),
         }
     }
 
@@ -158,10 +142,6 @@ impl Member {
     }
 
     /// The members that it knows. A board knows only as many as fit into its memory.
-    ///
-    /// # Errors
-    ///
-    /// When it does not answer.
     pub fn table(&self) -> Result<Table> {
         match &self.runs {
             Runs::Serf(serf) => serf.table(),
@@ -175,15 +155,10 @@ impl Member {
                 let rows = rows.filter(|(name, _)| !name.starts_with("nobody"));
                 Ok(rows.map(|(name, status)| (name.to_owned(), status.to_owned())).collect())
             }
-            Runs::Nothing => Err(format!("{} does not run", self.name).into()),
         }
     }
 
     /// Fires a user event and returns its name.
-    ///
-    /// # Errors
-    ///
-    /// When it is refused.
     pub fn fire(&self) -> Result<String> {
         let name = format!("from-{}", self.name);
         match &self.runs {
@@ -193,7 +168,6 @@ impl Member {
                 board.press(Button::Up);
                 return Ok("button".into());
             }
-            Runs::Nothing => return Err(format!("{} does not run", self.name).into()),
         }
         Ok(name)
     }
@@ -210,10 +184,6 @@ impl Member {
 
     /// Sends a query and returns how many members answered. The query depends on the program, but all members answer
     /// each of these queries.
-    ///
-    /// # Errors
-    ///
-    /// When it is refused.
     pub fn ask(&self) -> Result<usize> {
         match &self.runs {
             Runs::Serf(serf) => {
@@ -225,32 +195,15 @@ impl Member {
                 let counts = answer[0]["Keys"].as_object().into_iter().flatten();
                 Ok(counts.filter_map(|(_, count)| count.as_u64()).max().unwrap_or(0) as usize)
             }
-            Runs::Board(board) => {
-                let seen = board.lines();
-                board.press(Button::Down);
-                board.wait_for_new(seen, "command finished", QUERY_TIMEOUT);
-                let log = board.log();
-                let from = log.lines().skip(seen).filter_map(|line| Some(line.split_once("answer from ")?.1));
-                Ok(from.collect::<BTreeSet<_>>().len())
-            }
-            Runs::Nothing => Err(format!("{} does not run", self.name).into()),
+            Runs::Board(board) => Ok(answers_to(board, QUERY_TIMEOUT).len()),
         }
     }
 
     /// Sends a query to the members that match `filters`, which are written as for `serf query`. Returns the members
     /// that confirmed it. Boards cannot do this.
-    ///
-    /// # Errors
-    ///
-    /// When it is refused.
     pub fn query(&self, filters: &[&str]) -> Result<BTreeSet<String>> {
-        let answer = match &self.runs {
-            Runs::Serf(serf) => {
-                serf.call(&[&["query", "-format=json", "-timeout=1s"], filters, &["hello"]].concat())?
-            }
-            Runs::Lictor(agent) => agent.cli().run(&[&["query", "-format=json"], filters, &["hello"]].concat())?,
-            _ => return Err(format!("{} asks nobody in particular", self.name).into()),
-        };
+        let timeout = if self.subject == Subject::Lictor { &[][..] } else { &["-timeout=1s"] };
+        let answer = self.call(&[&["query", "-format=json"], timeout, filters, &["hello"]].concat())?;
         let answer: Value = serde_json::from_str(&answer)?;
         Ok(list(&answer["Acks"]).iter().filter_map(|name| name.as_str().map(str::to_owned)).collect())
     }
@@ -261,11 +214,7 @@ impl Member {
     ///
     /// When a member does not confirm it.
     pub fn change_keys(&self, operation: &str, key: &str) -> Result<()> {
-        match &self.runs {
-            Runs::Serf(serf) => serf.call(&["keys", &format!("-{operation}={key}")]).map(drop),
-            Runs::Lictor(agent) => agent.cli().run(&["keyring", &format!("-{operation}={key}")]).map(drop),
-            _ => Err(format!("{} starts no rotation", self.name).into()),
-        }
+        self.keyring(&format!("-{operation}={key}")).map(drop)
     }
 
     /// How many members have each key.
@@ -274,38 +223,21 @@ impl Member {
     ///
     /// When a member does not answer.
     pub fn keys(&self) -> Result<BTreeMap<String, usize>> {
-        let rows = match &self.runs {
-            Runs::Serf(serf) => serf.call(&["keys", "-list"])?,
-            Runs::Lictor(agent) => agent.cli().run("keyring -list")?,
-            _ => return Err(format!("{} starts no rotation", self.name).into()),
-        };
         // The form is `KEY [3/3]`, with other text around it.
         let row = |line: &str| {
             let (key, count) = line.trim().split_once(" [")?;
             Some((key.trim().to_owned(), count.split_once('/')?.0.parse().ok()?))
         };
-        Ok(rows.lines().filter_map(row).collect())
+        Ok(self.keyring("-list")?.lines().filter_map(row).collect())
     }
 
     /// Makes a failed member count as left, or removes it completely.
-    ///
-    /// # Errors
-    ///
-    /// When it is refused.
     pub fn force_leave(&self, name: &str, prune: bool) -> Result<()> {
         let prune = if prune { &["-prune"][..] } else { &[] };
-        match &self.runs {
-            Runs::Serf(serf) => serf.call(&[&["force-leave"], prune, &[name]].concat()).map(drop),
-            Runs::Lictor(agent) => agent.cli().run(&[&["force-leave"], prune, &[name]].concat()).map(drop),
-            _ => Err(format!("{} forces nobody", self.name).into()),
-        }
+        self.call(&[&["force-leave"], prune, &[name]].concat()).map(drop)
     }
 
     /// Makes it leave. A program ends then, while a board continues to run without being a member.
-    ///
-    /// # Errors
-    ///
-    /// When it does not leave.
     pub fn leave(&mut self) -> Result<()> {
         match &mut self.runs {
             Runs::Serf(serf) => serf.leave(),
@@ -316,15 +248,10 @@ impl Member {
                 board.wait_for_new(seen, "command finished", QUERY_TIMEOUT);
                 Ok(())
             }
-            Runs::Nothing => Ok(()),
         }
     }
 
     /// Ends it as a power cut would.
-    ///
-    /// # Errors
-    ///
-    /// The system's error.
     pub fn kill(&mut self) -> Result<()> {
         match &mut self.runs {
             Runs::Serf(serf) => serf.kill(),
@@ -333,7 +260,6 @@ impl Member {
                 board.power_off();
                 Ok(())
             }
-            Runs::Nothing => Ok(()),
         }
     }
 
@@ -352,6 +278,27 @@ impl Member {
         let found = table.get(name).is_some_and(|found| found == status);
         wait::check(found, || format!("{} sees no {name} {status}, but {table:?}", self.name))
     }
+
+    fn keyring(&self, flag: &str) -> Result<String> {
+        self.call(&[if self.subject == Subject::Lictor { "keyring" } else { "keys" }, flag])
+    }
+
+    /// Runs a command of its own program, and returns the output.
+    fn call(&self, args: &[&str]) -> Result<String> {
+        match &self.runs {
+            Runs::Serf(serf) => serf.call(args),
+            Runs::Lictor(agent) => printed(Program::Lictor, agent, args),
+            Runs::Board(_) => Err(format!("{} has no command {args:?}", self.name).into()),
+        }
+    }
+}
+
+/// Makes a board send a query, which must end within `limit`. Returns the members that have answered.
+pub(super) fn answers_to(board: &Board, limit: Duration) -> BTreeSet<String> {
+    let seen = board.lines();
+    board.press(Button::Down);
+    board.wait_for_new(seen, "command finished", limit);
+    board.log().lines().skip(seen).filter_map(|line| Some(line.split_once("answer from ")?.1.to_owned())).collect()
 }
 
 /// The members that an agent with an HTTP API knows, with their status in Serf's words.

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cluster::{Agent, ROOT, SETTLE_TIMEOUT},
     http::{list, text},
+    mesh,
     peers::root,
-    ports::Network,
     subject::Program,
     wait,
 };
@@ -18,8 +18,6 @@ use crate::{
 const RECORDED_ID: &str = "b0795053-29c3-c84d-ae7f-9b0c99a98d2d";
 /// The address of the client agent in the recording.
 const RECORDED_ADDRESS: &str = "127.0.72.11";
-/// The management token.
-const ROOT: &str = "5f1d7b0e-8c3a-4a7e-9d52-1c6f0a9b3e11";
 /// How long a registration may take to arrive in the catalog.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -89,26 +87,20 @@ fn of_lictors_client(case: &Value, first_leaf: &Value) -> Option<(u64, Value)> {
 /// # Errors
 /// The cases whose answers differ.
 pub fn match_the_recording(servers: Program, clients: Program) -> Result<()> {
-    let network = Network::free()?;
-    let mut server = Agent::start(network, 1, servers, Role::Server(1), &json!({"connect": {"enabled": true}}))?;
-    server.ready()?;
+    let mut cluster = mesh::cluster().program(servers).start()?;
     // A client that syncs during the first reconciliation of Consul's leader can lose its node's fields (rpc.md §8).
-    wait::until("the server's own node", SETTLE_TIMEOUT, || server.shows_check(&server.name, "serfHealth", "passing"))?;
-    let ports = network.ports;
-    let ports = json!({
-        "http": ports.http, "dns": ports.dns, "server": ports.server, "serf_lan": ports.serf_lan,
-        "sidecar_min_port": 21300, "sidecar_max_port": 21301,
-    });
-    let mut client = Agent::start(network, 2, clients, Role::Client(1), &json!({"node_name": "c1", "ports": ports}))?;
-    client.ready()?;
-    signs(&server, "")?;
-    let address = network.address(2).to_string();
+    cluster.node(&cluster.server().name).wait_for_check("serfHealth", "passing")?;
+    let ports = json!({"sidecar_min_port": 21300, "sidecar_max_port": 21301});
+    cluster.add_client(clients, &json!({"node_name": "c1", "ports": ports}))?;
+    let (server, client) = (cluster.server(), &cluster.clients[0]);
+    signs(server)?;
+    let address = client.address().to_string();
     let cases: Value = serde_json::from_str(&recorded("http.json")?.to_string().replace(RECORDED_ADDRESS, &address))?;
     let (mut id, mut first_leaf, mut different) = (RECORDED_ID.to_owned(), Value::Null, String::new());
     for case in list(&cases) {
-        let (name, agent) = (text(case, "name"), if case["to"] == "server" { &server } else { &client });
+        let (name, agent) = (text(case, "name"), if case["to"] == "server" { server } else { client });
         if name == "order of the list" {
-            add_intentions(&server)?;
+            add_intentions(server)?;
         }
         if name == "leaf, first" {
             first_leaf = case["reply"].clone();
@@ -131,10 +123,9 @@ pub fn match_the_recording(servers: Program, clients: Program) -> Result<()> {
 }
 
 /// Waits until a server signs certificates. Consul leads, and even shows its root, a moment before that.
-pub(super) fn signs(server: &Agent, token: &str) -> Result<()> {
+pub(super) fn signs(server: &Agent) -> Result<()> {
     wait::until("the first certificate", SETTLE_TIMEOUT, || {
-        let status = server.http.send("GET", "/v1/agent/connect/ca/leaf/first", token, "")?.status();
-        wait::check(status == 200, || status.to_string())
+        server.api().get("/v1/agent/connect/ca/leaf/first").map(drop)
     })
 }
 
@@ -143,8 +134,7 @@ fn add_intentions(server: &Agent) -> Result<()> {
     let rules =
         [["api", "db", "allow"], ["*", "api", "deny"], ["*", "db", "allow"], ["web", "*", "allow"], ["*", "*", "deny"]];
     for [source, destination, action] in rules {
-        let rule = json!({"SourceName": source, "DestinationName": destination, "Action": action});
-        server.http.post("/v1/connect/intentions", &rule.to_string())?;
+        mesh::intend(server, "", source, action, destination)?;
     }
     Ok(())
 }
@@ -210,24 +200,16 @@ fn steady(value: &Value) -> Value {
 /// # Errors
 /// The requests and tokens whose answers differ.
 pub fn match_the_rights(servers: Program, clients: Program) -> Result<()> {
-    let network = Network::free()?;
-    let acl = |tokens: Value| json!({"enabled": true, "default_policy": "deny", "tokens": tokens});
-    let settings = json!({"connect": {"enabled": true}, "acl": acl(json!({"master": ROOT, "agent": ROOT}))});
-    let mut server = Agent::start(network, 1, servers, Role::Server(1), &settings)?;
-    let mut client = Agent::start(network, 2, clients, Role::Client(1), &json!({"acl": acl(json!({"agent": ROOT}))}))?;
-    server.ready()?;
-    client.ready()?;
-    signs(&server, ROOT)?;
+    let cluster = mesh::cluster().program(servers).client(clients).acls().start()?;
+    let client = &cluster.clients[0];
+    signs(cluster.server())?;
     let ask = |method: &str, path: &str, token: &str, body: &Value| -> Result<(u16, Value)> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let mut response = client.http.send(method, path, token, &body)?;
         let said = response.body_mut().read_to_string()?;
         Ok((response.status().as_u16(), serde_json::from_str(&said).unwrap_or_else(|_| said.into())))
     };
-    let manage = |method: &str, path: &str, body: &Value| -> Result<Value> {
-        let (status, reply) = ask(method, path, ROOT, body)?;
-        wait::check(status == 200, || format!("{method} {path}: {status} {reply}")).map(|()| reply)
-    };
+    let manage = |method: &str, path: &str, body: &Value| mesh::ask(client, method, path, ROOT, body);
     let rule = json!({"SourceName": "web", "DestinationName": "db", "Action": "allow"});
     let id = wait::until("the first intention", SETTLE_TIMEOUT, || manage("POST", "/v1/connect/intentions", &rule))?;
     let native =

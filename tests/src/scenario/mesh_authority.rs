@@ -6,12 +6,13 @@ use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 
+use super::steps::{answers, kill_and_start, wait_for_answer};
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cli::{has, is_refused, output},
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT},
     http::{list, text},
     mesh,
-    ports::Network,
     subject::Program,
     wait,
 };
@@ -19,15 +20,12 @@ use crate::{
 const ROOTS: &str = "/v1/connect/ca/roots";
 const CONFIGURATION: &str = "/v1/connect/ca/configuration";
 
-fn server(kind: Program, settings: &Value) -> Result<Agent> {
-    let mut server = Agent::start(Network::free()?, 1, kind, Role::Server(1), settings)?;
-    server.ready()?;
-    super::mesh_answers::signs(&server, "")?;
+/// Starts a server with the mesh and more `settings`, and waits until it signs.
+fn server(kind: Program, settings: Value) -> Result<Agent> {
+    let quick_rotation = json!({"connect": {"test_ca_leaf_root_change_spread": "1s"}});
+    let server = mesh::cluster().program(kind).settings(quick_rotation).settings(settings).start_server()?;
+    super::mesh_answers::signs(&server)?;
     Ok(server)
-}
-
-fn with_mesh() -> Value {
-    json!({"connect": {"enabled": true, "test_ca_leaf_root_change_spread": "1s"}})
 }
 
 fn active(agent: &Agent) -> Result<Value> {
@@ -49,9 +47,7 @@ fn replace_key(agent: &Agent, key: &str) -> Result<Value> {
 }
 
 fn openssl(args: &[&str], folder: &Path) -> Result<String> {
-    let output = Command::new("openssl").args(args).current_dir(folder).output()?;
-    wait::check(output.status.success(), || format!("openssl {args:?}: {}", String::from_utf8_lossy(&output.stderr)))?;
-    Ok(String::from_utf8(output.stdout)?)
+    output(Command::new("openssl").args(args).current_dir(folder))
 }
 
 /// Waits until the agent gives `service` a certificate that OpenSSL accepts with this root alone.
@@ -69,24 +65,19 @@ fn signs_with(agent: &Agent, service: &str, root: &Value) -> Result<()> {
 
 /// A server restores the archive of another, whose root has been replaced once. It goes on to sign with that root, still
 /// trusts the one before, and has the intentions.
-///
-/// # Errors
-/// What differs.
 pub fn moves(from: Program, to: Program) -> Result<()> {
-    let (old, mut new) = (server(from, &with_mesh())?, server(to, &with_mesh())?);
+    let (old, mut new) = (server(from, json!({}))?, server(to, json!({}))?);
     let first = active(&old)?;
     let second = replace_key(&old, &KeyPair::generate()?.serialize_pem())?;
     let rule = json!({"SourceName": "web", "DestinationName": "db", "Action": "deny", "Meta": {"why": "x"}});
     old.http.post("/v1/connect/intentions", &rule.to_string())?;
     signs_with(&new, "before", &active(&new)?)?;
-    new.http.put_bytes("/v1/snapshot", &old.http.get_bytes("/v1/snapshot")?)?;
+    new.http.put_bytes("/v1/snapshot", &old.snapshot()?)?;
     // Consul's cache keeps the former roots until a restart. Lictor replaces the certificates that they have signed.
     if to == Program::Lictor {
         signs_with(&new, "before", &second)?;
     }
-    new.kill()?;
-    new.restart()?;
-    new.ready()?;
+    kill_and_start(&mut new)?;
     signs_with(&new, "after", &second)?;
     let roots = new.http.get(ROOTS)?;
     for field in ["ID", "SigningKeyID", "SerialNumber", "NotAfter", "PrivateKeyBits"] {
@@ -95,20 +86,14 @@ pub fn moves(from: Program, to: Program) -> Result<()> {
     wait::check(list(&roots["Roots"]).iter().any(|root| root["ID"] == first["ID"]), || roots.to_string())?;
     let (found, wanted) = (new.http.get("/v1/connect/intentions")?, old.http.get("/v1/connect/intentions")?);
     wait::check(found == wanted, || format!("{found}, and not {wanted}"))?;
-    let configuration = new.http.get(CONFIGURATION)?;
-    wait::check(configuration["Config"]["LeafCertTTL"] == "9h", || configuration.to_string())
+    answers(&new, CONFIGURATION, |stored| stored["Config"]["LeafCertTTL"] == "9h")
 }
 
 /// An RSA key signs, and is in no log, no answer and no file that others can read.
-///
-/// # Errors
-/// Where the key is found.
 pub fn keeps_its_key() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut settings = with_mesh();
-    settings["log_level"] = "trace".into();
-    settings["lictor"] = json!({"audit_log": folder.path().join("audit.log")});
-    let server = server(Program::Lictor, &settings)?;
+    let settings = json!({"log_level": "trace", "lictor": {"audit_log": folder.path().join("audit.log")}});
+    let server = server(Program::Lictor, settings)?;
     signs_with(&server, "web", &active(&server)?)?;
     let key = openssl(&["genrsa", "-traditional", "2048"], folder.path())?;
     let root = replace_key(&server, &key)?;
@@ -122,9 +107,7 @@ pub fn keeps_its_key() -> Result<()> {
     wait::check(list(&server.http.get(ROOTS)?["Roots"]).len() == 2, || "there is a third root".into())?;
 
     let archive = folder.path().join("all.snap");
-    let address = format!("-http-addr={}", server.http.address());
-    let saved = Command::new(Program::Lictor.program()?).args(["snapshot", "save", &address]).arg(&archive).output()?;
-    wait::check(saved.status.success(), || String::from_utf8_lossy(&saved.stderr).into_owned())?;
+    output(server.cli().command("snapshot save").arg(&archive))?;
     wait::check(fs::metadata(&archive)?.permissions().mode() & 0o077 == 0, || "others can read the archive".into())?;
 
     let secret = key.lines().nth(12).ok_or("the key is short")?;
@@ -159,45 +142,31 @@ fn files_with(folder: &Path, secret: &[u8]) -> Result<Vec<u32>> {
 
 /// While one server has no mesh, as during an upgrade, the others write nothing that it may be unable to read: neither
 /// their `ca_config`, nor what an operator asks for. They do as soon as it has one.
-///
-/// # Errors
-/// What differs.
 pub fn waits_for_all_servers() -> Result<()> {
-    let network = Network::free()?;
     let meshed = json!({"connect": {"enabled": true, "ca_config": {"leaf_cert_ttl": "24h"}}});
     // It stands for an election much later than the others, so that one of those leads.
     let behind = json!({"performance": {"raft_multiplier": 10}});
-    let start = |host, settings| Agent::start(network, host, Program::Lictor, Role::Server(3), settings);
-    let mut servers = [start(1, &meshed)?, start(2, &meshed)?, start(3, &behind)?];
-    servers.iter_mut().try_for_each(Agent::ready)?;
-    let [first, second, last] = &mut servers;
+    let settings_of = |_, host| if host == 3 { behind.clone() } else { meshed.clone() };
+    let mut cluster = Cluster::plain().servers(3).settings_of(settings_of).start()?;
+    let [first, second, last] = &mut cluster.servers[..] else { unreachable!("there are three servers") };
     let cause = format!("the server {:?} has no service mesh yet", last.name);
-    let own_address = format!("{}:", network.address(3));
     wait::until("a leader whose settings wait", SETTLE_TIMEOUT, || {
-        if first.http.get("/v1/status/leader")?.as_str().is_some_and(|leader| leader.starts_with(&own_address)) {
-            last.kill()?;
-            last.restart()?;
-            last.ready()?;
+        if first.http.get("/v1/status/leader")? == last.rpc().to_string() {
+            kill_and_start(last)?;
         }
-        let logs = first.log() + &second.log();
-        wait::check(logs.contains("connect.ca_config waits, because"), || "no log says so".into())
+        has(&(first.log() + &second.log()), "connect.ca_config waits, because")
     })?;
     let intend = || mesh::intend(first, "", "web", "deny", "db");
     let configure = || mesh::ask(first, "PUT", CONFIGURATION, "", &json!({"Provider": "consul"}));
     wait::until("two refusals", SETTLE_TIMEOUT, || {
-        let refusals = [intend().err(), configure().err()].map(|error| error.map(|error| error.to_string()));
-        wait::check(refusals.iter().all(|why| why.as_ref().is_some_and(|why| why.contains(&cause))), || {
-            format!("{refusals:?}")
-        })
+        is_refused(intend(), &cause)?;
+        is_refused(configure(), &cause)
     })?;
 
     last.kill()?;
     last.set(&meshed)?;
     last.restart()?;
-    wait::until("the first configuration", SETTLE_TIMEOUT, || {
-        let stored = last.http.get(CONFIGURATION)?;
-        wait::check(stored["Config"]["LeafCertTTL"] == "24h", || stored.to_string())
-    })?;
+    wait_for_answer(last, CONFIGURATION, |stored| stored["Config"]["LeafCertTTL"] == "24h")?;
     // If one of the refused requests had been carried out, this would be a duplicate.
     wait::until("the intention", SETTLE_TIMEOUT, intend).map(drop)
 }

@@ -12,12 +12,12 @@ use std::{
 use agent_core::rand::Rng;
 use serde_json::{Value, json};
 
+use super::steps::{answers, voters, wait_for_answer};
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cluster::{Agent, Cluster, SETTLE_TIMEOUT},
     mesh::{self, Plan, Proxy, Service},
     ports::Network,
-    subject::Program::Lictor,
     wait, watch_time,
 };
 
@@ -93,8 +93,7 @@ pub fn run(rounds: &[Round]) -> Result<()> {
 }
 
 struct World {
-    servers: Vec<Agent>,
-    client: Agent,
+    cluster: Cluster,
     web: Service,
     _db: Service,
     /// The server that is off or hangs.
@@ -104,23 +103,20 @@ struct World {
 
 impl World {
     fn start() -> Result<Self> {
-        let network = Network::free()?;
-        let settings = |host: u8| {
+        let settings_of = |network: Network, host| {
             json!({
                 "connect": {"enabled": true, "test_ca_leaf_root_change_spread": "1s"},
                 "lictor": {"proxies": true},
                 "log_level": "info",
                 "node_id": format!("00000000-0000-4000-8000-00000000000{host}"),
-                "retry_join": (1..=4).map(|host| network.address(host).to_string()).collect::<Vec<_>>(),
+                "retry_join": Vec::from_iter((1..=4).map(|host| network.address(host))),
             })
         };
-        let start = |host, role| Agent::start(network, host, Lictor, role, &settings(host));
-        let servers = (1..=3).map(|host| start(host, Role::Server(3))).collect::<Result<_>>()?;
-        let mut client = start(4, Role::Client(3))?;
-        client.ready()?;
-        let web = Service::start(&client, Proxy::Agent, Plan { name: "web", upstreams: &["db"], ..Plan::default() })?;
-        let _db = Service::start(&client, Proxy::Agent, Plan { name: "db", ..Plan::default() })?;
-        Ok(World { servers, client, web, _db, away: None, denies_by_default: false })
+        let cluster = Cluster::plain().servers(3).clients(1).settings_of(settings_of).start()?;
+        let client = &cluster.clients[0];
+        let web = Service::start(client, Proxy::Agent, Plan { name: "web", upstreams: &["db"], ..Plan::default() })?;
+        let _db = Service::start(client, Proxy::Agent, Plan { name: "db", ..Plan::default() })?;
+        Ok(World { cluster, web, _db, away: None, denies_by_default: false })
     }
 
     fn play(&mut self, Round { fault, denial, rotates }: Round) -> Result<()> {
@@ -141,7 +137,7 @@ impl World {
             Denial::Intention => self.write("PUT", WEB, &json!({"Action": "deny"}))?,
             Denial::Deletion => self.write("DELETE", WEB, &Value::Null)?,
             Denial::Default => self.set_default(true)?,
-            Denial::Restore => self.restore(&denying)?,
+            Denial::Restore => self.cluster.server().restore(&denying)?,
         }
         self.is_closed_in_time(&open)?;
         self.end(fault)?;
@@ -157,7 +153,7 @@ impl World {
             Denial::Deletion => self.write("PUT", ALL, &json!({"Action": "deny"}))?,
             Denial::Restore => {
                 self.write("PUT", WEB, &json!({"Action": "deny"}))?;
-                mesh::has_instances(&self.client, "db", 1)?;
+                mesh::has_instances(&self.cluster.clients[0], "db", 1)?;
                 denying = self.save()?;
             }
             Denial::Default => {
@@ -170,28 +166,31 @@ impl World {
 
     fn begin(&mut self, fault: Fault) -> Result<()> {
         match fault {
-            Fault::Lag(server) => self.servers[*self.away.insert(server)].kill(),
-            Fault::Hang(server) => self.servers[*self.away.insert(server)].pause(),
+            Fault::Lag(server) => self.cluster.servers[*self.away.insert(server)].kill(),
+            Fault::Hang(server) => self.cluster.servers[*self.away.insert(server)].pause(),
             Fault::Outage => {
-                self.servers.iter_mut().try_for_each(Agent::kill)?;
+                self.cluster.servers.iter_mut().try_for_each(Agent::kill)?;
                 let outage = watch_time(QUIET, Duration::from_secs(30));
                 wait::holds("calls without servers", outage, || self.web.call("db").map(drop))?;
-                self.servers.iter_mut().try_for_each(Agent::restart)?;
+                self.cluster.servers.iter_mut().try_for_each(Agent::restart)?;
                 self.client_reaches_leader()
             }
             Fault::NewServers => {
                 let snapshot = self.save()?;
                 let other = "/v1/connect/intentions/exact?source=other&destination=db";
                 (0..40).try_for_each(|_| self.write("PUT", other, &json!({"Action": "allow"})))?;
-                for server in &mut self.servers {
+                for server in &mut self.cluster.servers {
                     server.kill()?;
                     std::fs::remove_dir_all(server.data(""))?;
                 }
                 // Until the restore, the new servers have no intention that allows the open connection.
                 self.denies_by_default = false;
-                self.servers.iter().try_for_each(|server| server.set(&json!({"default_intention_policy": "allow"})))?;
-                self.servers.iter_mut().try_for_each(Agent::restart)?;
-                self.restore(&snapshot)?;
+                self.cluster
+                    .servers
+                    .iter()
+                    .try_for_each(|server| server.set(&json!({"default_intention_policy": "allow"})))?;
+                self.cluster.servers.iter_mut().try_for_each(Agent::restart)?;
+                self.cluster.server().restore(&snapshot)?;
                 self.client_reaches_leader()
             }
         }
@@ -201,20 +200,20 @@ impl World {
         let Some(away) = self.away else { return Ok(()) };
         if fault == Fault::Lag(away) {
             self.present().try_for_each(Agent::kill)?;
-            self.servers[away].restart()?;
+            self.cluster.servers[away].restart()?;
             // Answers about services are read again after five seconds, and from any server.
             self.stays_denied(Duration::from_secs(9))?;
         } else {
-            self.servers[away].resume()?;
+            self.cluster.servers[away].resume()?;
         }
         // It may become the leader, so it needs the setting of the others.
-        self.servers[away].kill()?;
-        self.servers[away].set(&self.default_setting())?;
+        self.cluster.servers[away].kill()?;
+        self.cluster.servers[away].set(&self.default_setting())?;
         if fault == Fault::Lag(away) {
             self.present().try_for_each(Agent::restart)?;
         }
         self.away = None;
-        self.servers[away].restart()?;
+        self.cluster.servers[away].restart()?;
         self.client_reaches_leader()
     }
 
@@ -229,7 +228,7 @@ impl World {
     fn stays_denied(&self, span: Duration) -> Result<()> {
         let caller = json!({"Target": "db", "ClientCertURI": "spiffe://a.consul/ns/default/dc/dc1/svc/web"});
         wait::holds("the denial", span, || {
-            let answer = mesh::ask(&self.client, "POST", "/v1/agent/connect/authorize", "", &caller)?;
+            let answer = mesh::ask(&self.cluster.clients[0], "POST", "/v1/agent/connect/authorize", "", &caller)?;
             wait::check(answer["Authorized"] == false, || answer.to_string())?;
             wait::check(self.web.call("db").is_err(), || "a call gets through".into())
         })
@@ -252,50 +251,36 @@ impl World {
 
     fn present(&mut self) -> impl Iterator<Item = &mut Agent> {
         let away = self.away;
-        self.servers.iter_mut().enumerate().filter(move |(at, _)| Some(*at) != away).map(|(_, server)| server)
+        self.cluster.servers.iter_mut().enumerate().filter(move |(at, _)| Some(*at) != away).map(|(_, server)| server)
     }
 
     /// Repeats a request to a server that runs until it succeeds.
-    fn ask<T>(&self, what: &str, request: impl Fn(&Agent) -> Result<T>) -> Result<T> {
-        let server = &self.servers[usize::from(self.away == Some(0))];
-        wait::until(what, SETTLE_TIMEOUT, || request(server))
-    }
-
     fn write(&self, method: &str, path: &str, body: &Value) -> Result<()> {
-        self.ask(path, |server| mesh::ask(server, method, path, "", body).map(drop))
+        wait::until(path, SETTLE_TIMEOUT, || mesh::ask(self.cluster.server(), method, path, "", body).map(drop))
     }
 
     fn save(&self) -> Result<Vec<u8>> {
-        self.ask("a snapshot", |server| server.http.get_bytes("/v1/snapshot"))
-    }
-
-    fn restore(&self, snapshot: &[u8]) -> Result<()> {
-        self.ask("a restore", |server| {
-            let answer = server.http.put_bytes("/v1/snapshot", snapshot)?;
-            wait::check(answer.status == 200, || answer.body)
-        })
+        wait::until("a snapshot", SETTLE_TIMEOUT, || self.cluster.server().snapshot())
     }
 
     fn client_reaches_leader(&self) -> Result<()> {
-        wait::until("a leader", SETTLE_TIMEOUT, || self.client.http.get("/v1/catalog/nodes?consistent").map(drop))
+        wait::until("a leader", SETTLE_TIMEOUT, || {
+            self.cluster.clients[0].http.get("/v1/catalog/nodes?consistent").map(drop)
+        })
     }
 
     /// Waits until all servers vote and have the same data, so that one of them can be spared.
     fn settle(&self) -> Result<()> {
-        self.ask("three voters", |first| {
-            let raft = first.http.get("/v1/operator/raft/configuration")?;
-            let voters = crate::http::list(&raft["Servers"]).iter().filter(|server| server["Voter"] == true).count();
-            wait::check(voters == 3, || raft.to_string())
-        })?;
+        wait_for_answer(self.cluster.server(), "/v1/operator/raft/configuration", |raft| voters(raft) == 3)?;
         // A server stores that an entry is committed with a later one. Only then does it know it after a restart.
         for _ in 0..2 {
             self.write("PUT", "/v1/kv/settled", &Value::Null)?;
-            self.ask("three equal servers", |first| {
-                let wanted = first.http.get("/v1/kv/settled")?;
-                self.servers.iter().try_for_each(|server| {
-                    let found = server.http.get("/v1/kv/settled?stale")?;
-                    wait::check(found == wanted, || format!("{} has {found}", server.name))
-                })
+            wait::until("three equal servers", SETTLE_TIMEOUT, || {
+                let wanted = self.cluster.get("/v1/kv/settled")?;
+                self.cluster
+                    .servers
+                    .iter()
+                    .try_for_each(|server| answers(server, "/v1/kv/settled?stale", |key| *key == wanted))
             })?;
         }
         Ok(())

@@ -7,18 +7,16 @@ use std::{
 };
 
 use super::{
-    KEY,
     member::{Member, Subject, Table},
+    steps::NEW_KEY,
 };
-use crate::{Result, ports::Network, wait};
+use crate::{Result, cluster::KEY, ports::Network, wait};
 
 /// Longest wait for all answers to a query. On a machine that also compiles it may take a second try.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest time until all members agree. The slowest suspicion takes 36 s for 33 members, and members that gossip has
 /// not reached learn of it by the next push/pull, after up to 60 s.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The second key, 32 bytes in base64.
-const NEW: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 
 /// Number of members of each kind.
 #[derive(Clone, Copy, Debug)]
@@ -107,7 +105,7 @@ impl Pool {
     /// When something is not as expected. The message says what.
     pub fn rotates_keys(&self) -> Result<()> {
         let all = self.members.len();
-        for (subject, from, to) in [(Subject::Serf, KEY, NEW), (Subject::Lictor, NEW, KEY)] {
+        for (subject, from, to) in [(Subject::Serf, KEY, NEW_KEY), (Subject::Lictor, NEW_KEY, KEY)] {
             let teller = self.one_of(subject)?;
             let change = |operation: &str, key: &str| {
                 wait::until(&format!("{operation} by {}", teller.name), QUERY_TIMEOUT, || {

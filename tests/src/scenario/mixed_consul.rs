@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    process::Command,
     time::{Duration, Instant},
 };
 
@@ -10,14 +9,14 @@ use agent_embedded::provision::Settings;
 use serde_json::json;
 
 use super::{
-    KEY, KEY_BYTES,
-    member::{Table, table},
+    keys::{self, keyring},
+    member::{Table, answers_to, table},
+    steps::{NEW_KEY, answers, printed},
 };
 use crate::{
     Result,
-    cluster::{Agent, Role},
+    cluster::{Agent, Cluster, KEY},
     http::{list, text},
-    ports::Network,
     qemu::{self, Board, Button, Forward},
     subject::Program,
     wait,
@@ -25,7 +24,7 @@ use crate::{
 
 /// Number of members of each kind.
 const SERVERS: u8 = 3;
-const CLIENTS: u8 = 5;
+const REAL_CLIENTS: u8 = 5;
 const OURS: u8 = 5;
 const BOARDS: u8 = 3;
 /// Longest time until all members agree. It has room for the slowest suspicion, and for a push/pull or the leader's
@@ -33,55 +32,40 @@ const BOARDS: u8 = 3;
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(150);
 /// Longest wait for a board's query or for its button.
 const BOARD_TIMEOUT: Duration = Duration::from_secs(20);
-/// 32 bytes in base64.
-const NEW: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 
 /// A cluster, and what all agents must see in the end.
-pub struct Cluster {
-    network: Network,
-    /// Servers first, then real clients, then ours.
-    agents: Vec<Agent>,
+pub struct MixedCluster {
+    /// Its real clients come before ours.
+    cluster: Cluster,
     boards: BTreeMap<String, Board>,
     expected: Table,
     start: Instant,
 }
 
-impl Cluster {
+impl MixedCluster {
     /// Starts all members, with encryption.
-    ///
-    /// # Errors
-    ///
-    /// When something is not as expected. The message says what.
     pub fn start() -> Result<Self> {
-        let count = SERVERS + CLIENTS + OURS;
-        let network = Network::free()?;
-        let settings = json!({ "encrypt": KEY });
-        let (mut agents, start) = (Vec::new(), Instant::now());
-        for host in 1..=count {
-            let role = if host <= SERVERS { Role::Server(SERVERS) } else { Role::Client(SERVERS) };
-            let kind = if host <= SERVERS + CLIENTS { Program::Consul } else { Program::Lictor };
-            agents.push(Agent::start(network, host, kind, role, &settings)?);
+        let start = Instant::now();
+        let mut cluster =
+            Cluster::plain().program(Program::Consul).servers(SERVERS).clients(REAL_CLIENTS).encrypted().start()?;
+        for _ in 0..OURS {
+            cluster.add_client(Program::Lictor, &json!({}))?;
         }
-        agents.iter_mut().try_for_each(Agent::ready)?;
-        let expected = agents.iter().map(|agent| (agent.name.clone(), "alive".to_owned())).collect();
-        let mut cluster = Cluster { network, agents, boards: BTreeMap::new(), expected, start };
-        (count + 1..=count + BOARDS).try_for_each(|host| cluster.power_on(host))?;
-        cluster.agree("all see all")?;
-        Ok(cluster)
+        let expected = cluster.agents().map(|agent| (agent.name.clone(), "alive".to_owned())).collect();
+        let mut mixed = MixedCluster { cluster, boards: BTreeMap::new(), expected, start };
+        for _ in 0..BOARDS {
+            mixed.power_on(mixed.cluster.next_host());
+        }
+        mixed.agree("all see all")?;
+        Ok(mixed)
     }
 
     /// The member list is the same on the command lines of both programs and at every agent, and the catalog has the
     /// same nodes.
-    ///
-    /// # Errors
-    ///
-    /// When something is not as expected. The message says what.
     pub fn lists_are_one(&self) -> Result<()> {
-        for agent in &self.agents {
+        for agent in self.cluster.agents() {
             for teller in [Program::Consul, Program::Lictor] {
-                let address = format!("-http-addr={}:{}", self.network.address(agent.host), self.network.ports.http);
-                let output = Command::new(teller.program()?).args(["members", &address]).output()?;
-                let printed = String::from_utf8(output.stdout)?;
+                let printed = printed(teller, agent, "members")?;
                 let row = |line: &str| {
                     let mut words = line.split_whitespace();
                     Some((words.next()?.to_owned(), words.nth(1)?.to_owned()))
@@ -91,7 +75,7 @@ impl Cluster {
             }
         }
         let names: Vec<&String> = self.expected.keys().collect();
-        for agent in &self.agents {
+        for agent in self.cluster.agents() {
             wait::until("the catalog", AGREEMENT_TIMEOUT, || {
                 let nodes = agent.http.get("/v1/catalog/nodes")?;
                 let mut found: Vec<&str> = list(&nodes).iter().map(|node| text(node, "Node")).collect();
@@ -104,19 +88,14 @@ impl Cluster {
     }
 
     /// An event and a query of each kind reach all members.
-    ///
-    /// # Errors
-    ///
-    /// When something is not as expected. The message says what.
     pub fn all_hear_all(&self) -> Result<()> {
-        let speakers = [0, SERVERS.into(), usize::from(SERVERS + CLIENTS)].map(|at: usize| &self.agents[at]);
-        for speaker in speakers {
+        let clients = &self.cluster.clients;
+        for speaker in [self.cluster.server(), &clients[0], &clients[usize::from(REAL_CLIENTS)]] {
             let event = format!("from-{}", speaker.name);
             speaker.cli().run(&["event", &format!("-name={event}"), "payload"])?;
-            for agent in &self.agents {
+            for agent in self.cluster.agents() {
                 wait::until(&event, AGREEMENT_TIMEOUT, || {
-                    let events = agent.http.get(&format!("/v1/event/list?name={event}"))?;
-                    wait::check(list(&events).len() == 1, || format!("{} has heard {events}", agent.name))
+                    answers(agent, &format!("/v1/event/list?name={event}"), |events| list(events).len() == 1)
                 })?;
             }
             for (name, board) in &self.boards {
@@ -126,13 +105,8 @@ impl Cluster {
         }
         for (name, board) in &self.boards {
             wait::until(&format!("all answers to {name}"), AGREEMENT_TIMEOUT, || {
-                let seen = board.lines();
-                board.press(Button::Down);
-                board.wait_for_new(seen, "command finished", BOARD_TIMEOUT);
-                let log = board.log();
-                let lines = log.lines().skip(seen).filter_map(|line| Some(line.split_once("answer from ")?.1));
-                let answered: BTreeMap<&str, ()> = lines.map(|name| (name, ())).collect();
-                wait::check(answered.keys().eq(self.expected.keys()), || format!("only {answered:?}"))
+                let answered = answers_to(board, BOARD_TIMEOUT);
+                wait::check(answered.iter().eq(self.expected.keys()), || format!("only {answered:?}"))
             })?;
         }
         self.report("events and queries of each kind have reached all");
@@ -140,27 +114,14 @@ impl Cluster {
     }
 
     /// A real server rotates the key on all members, including boards. Both programs give the commands.
-    ///
-    /// # Errors
-    ///
-    /// When something is not as expected. The message says what.
     pub fn rotates_keys(&self) -> Result<()> {
-        let all = format!("[{0}/{0}]", self.expected.len());
-        let tell = |teller: Program, arguments: &[&str]| -> Result<String> {
-            let address = format!("-http-addr={}:{}", self.network.address(1), self.network.ports.http);
-            let output = Command::new(teller.program()?).args(["keyring", &address]).args(arguments).output()?;
-            wait::check(output.status.success(), || String::from_utf8_lossy(&output.stderr).into_owned())?;
-            Ok(String::from_utf8(output.stdout)?)
-        };
-        for (teller, from, to) in [(Program::Consul, KEY, NEW), (Program::Lictor, NEW, KEY)] {
+        let server = self.cluster.server();
+        for (teller, from, to) in [(Program::Consul, KEY, NEW_KEY), (Program::Lictor, NEW_KEY, KEY)] {
             for step in [format!("-install={to}"), format!("-use={to}"), format!("-remove={from}")] {
-                wait::until(&step, AGREEMENT_TIMEOUT, || tell(teller, &[&step]))?;
+                wait::until(&step, AGREEMENT_TIMEOUT, || keyring(teller, server, &[&step]))?;
             }
             wait::until("the key on all members", AGREEMENT_TIMEOUT, || {
-                let printed = tell(teller, &["-list"])?;
-                let lan = printed.split("dc1 (LAN):\n").nth(1).unwrap_or_default();
-                let lines: Vec<&str> = lan.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
-                wait::check(lines == [format!("{to} {all}")], || printed.clone())
+                keys::lists(teller, server, &[to], self.expected.len())
             })?;
         }
         self.report("the key was rotated, and back");
@@ -169,17 +130,13 @@ impl Cluster {
 
     /// Real clients, our clients and a board are killed. Some of them are forced out, and all come back. Other
     /// members leave.
-    ///
-    /// # Errors
-    ///
-    /// When something is not as expected. The message says what.
     pub fn churns(&mut self) -> Result<()> {
-        let (real, ours) = (usize::from(SERVERS), usize::from(SERVERS + CLIENTS));
+        let (real, ours) = (0, usize::from(REAL_CLIENTS));
         let mut boards = self.boards.keys().cloned();
         let (first, second) = (boards.next().ok_or("a board")?, boards.next().ok_or("a second board")?);
         drop(boards);
         for at in [real, real + 1, ours, ours + 1] {
-            self.agents[at].kill()?;
+            self.cluster.clients[at].kill()?;
             self.expect(at, "failed");
         }
         self.boards.get_mut(&first).ok_or("the first board")?.power_off();
@@ -188,25 +145,24 @@ impl Cluster {
 
         // Each kind forces out a member of the other kind. One of ours also forces out the board, which comes back
         // after that.
-        let forced = [self.agents[real].name.clone(), self.agents[ours].name.clone()];
-        self.agents[ours + 2].cli().run(&["force-leave", &forced[0]])?;
-        self.agents[real + 2].cli().run(&["force-leave", &forced[1]])?;
-        self.agents[ours + 2].cli().run(&["force-leave", &first])?;
+        let forced = [self.cluster.clients[real].name.clone(), self.cluster.clients[ours].name.clone()];
+        self.cluster.clients[ours + 2].cli().run(&["force-leave", &forced[0]])?;
+        self.cluster.clients[real + 2].cli().run(&["force-leave", &forced[1]])?;
+        self.cluster.clients[ours + 2].cli().run(&["force-leave", &first])?;
         for name in forced.iter().chain([&first]) {
             self.expected.insert(name.clone(), "left".into());
         }
         self.agree("those forced out to count as left")?;
 
         for at in [real, real + 1, ours, ours + 1] {
-            self.agents[at].restart()?;
+            self.cluster.clients[at].restart()?;
             self.expect(at, "alive");
         }
-        let host = first.trim_start_matches("board-").parse()?;
-        self.power_on(host)?;
+        self.power_on(self.boards[&first].number());
         self.agree_on_returned()?;
 
         for at in [real + 3, ours + 3] {
-            self.agents[at].terminate()?;
+            self.cluster.clients[at].terminate()?;
             self.expect(at, "left");
         }
         let board = self.boards.get(&second).ok_or("the second board")?;
@@ -225,22 +181,17 @@ impl Cluster {
         self.boards.values().try_for_each(Board::note_stack)
     }
 
-    /// Starts the board that is host `host`.
-    fn power_on(&mut self, host: u8) -> Result<()> {
-        let (name, forward) = (format!("board-{host}"), Forward::new(&self.network, host));
-        let seed = self.agents[0].gossip().to_string();
-        let mut settings = Settings { node_name: &name, advertise: forward.advertise(), ..Settings::default() };
-        settings.seeds.push(&seed).map_err(|_| "more than four seeds")?;
-        settings.keys.push(&KEY_BYTES).map_err(|_| "more than four keys")?;
+    /// Starts a new board as host `host`, which may have had another one.
+    fn power_on(&mut self, host: u8) {
+        let (name, forward) = (format!("board-{host}"), Forward::new(&self.cluster.network, host));
+        let settings = Settings { advertise: forward.advertise(), ..self.cluster.board_settings(&name) };
         drop(self.boards.remove(&name)); // the old board must free its ports first
-        let board = Board::start(host, qemu::Network::Forward(forward), &settings);
+        self.boards.insert(name.clone(), Board::start(host, qemu::Network::Forward(forward), &settings));
         self.expected.insert(name.clone(), "alive".into());
-        self.boards.insert(name.clone(), board);
-        Ok(())
     }
 
     fn expect(&mut self, at: usize, status: &str) {
-        self.expected.insert(self.agents[at].name.clone(), status.into());
+        self.expected.insert(self.cluster.clients[at].name.clone(), status.into());
     }
 
     /// Waits until every agent that should be alive sees what is expected.
@@ -254,17 +205,18 @@ impl Cluster {
     /// one of them as leaving until it joins again (see `mixed::Pool`). The operator then starts it again.
     fn agree_on_returned(&mut self) -> Result<()> {
         let what = "those who came back to be alive";
-        let differences = |cluster: &Self| {
-            cluster.alive().filter_map(|agent| cluster.agrees(agent).err()).map(|error| error.to_string()).collect()
+        let differences = |mixed: &Self| {
+            mixed.alive().filter_map(|agent| mixed.agrees(agent).err()).map(|error| error.to_string()).collect()
         };
-        wait::until_mended(self, what, AGREEMENT_TIMEOUT, differences, |cluster, differ| {
-            cluster.report(&format!("once more, because {differ:?}"));
-            for name in cluster.leaving_among_real()? {
-                if let Some(agent) = cluster.agents.iter_mut().find(|agent| agent.name == name) {
+        wait::until_mended(self, what, AGREEMENT_TIMEOUT, differences, |mixed, differ| {
+            mixed.report(&format!("once more, because {differ:?}"));
+            for name in mixed.leaving_among_real()? {
+                let mut agents = mixed.cluster.servers.iter_mut().chain(&mut mixed.cluster.clients);
+                if let Some(agent) = agents.find(|agent| agent.name == name) {
                     agent.kill()?;
                     agent.restart()?;
                 } else {
-                    cluster.power_on(name.trim_start_matches("board-").parse()?)?;
+                    mixed.power_on(mixed.boards[&name].number());
                 }
             }
             Ok(())
@@ -276,7 +228,7 @@ impl Cluster {
     /// The members that run, but that a real agent shows as leaving.
     fn leaving_among_real(&self) -> Result<BTreeSet<String>> {
         let mut leaving = BTreeSet::new();
-        for agent in self.alive().filter(|agent| agent.host <= SERVERS + CLIENTS) {
+        for agent in self.alive().filter(|agent| agent.kind() == Program::Consul) {
             let table = table(agent)?;
             leaving.extend(table.into_iter().filter(|(_, status)| status == "leaving").map(|(name, _)| name));
         }
@@ -285,7 +237,7 @@ impl Cluster {
 
     /// The agents that should be alive.
     fn alive(&self) -> impl Iterator<Item = &Agent> {
-        self.agents.iter().filter(|agent| self.expected[&agent.name] == "alive")
+        self.cluster.agents().filter(|agent| self.expected[&agent.name] == "alive")
     }
 
     /// Checks that `agent` sees what is expected.

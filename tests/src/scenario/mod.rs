@@ -31,6 +31,7 @@ pub mod servers;
 pub mod setup_commands;
 pub mod sidecars;
 pub mod snapshot;
+pub mod steps;
 pub mod tls;
 
 pub use crate::cluster::{KEY, KEY_BYTES};

@@ -4,13 +4,11 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::json;
 
-use super::{
-    KEY,
-    member::{Member, Subject, table},
-};
+use super::member::{Member, Subject, table};
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
+    cli::has,
+    cluster::{Agent, KEY, Role, SETTLE_TIMEOUT, Status},
     http::{list, text},
     ports::Network,
     serf::Serf,
@@ -40,8 +38,7 @@ pub fn joins(subject: Subject, encrypted: bool, leaves: bool) -> Result<()> {
         let answer = format!("Response from '{}': 21.5 °C", member.name);
         for (serf, relays) in [(&old, "-relay-factor=0"), (&new, "-relay-factor=1")] {
             wait::until("the board's answer", SETTLE_TIMEOUT, || {
-                let said = serf.call(&["query", relays, "temperature"])?;
-                wait::check(said.contains(&answer), || said)
+                has(&serf.call(&["query", relays, "temperature"])?, &answer)
             })?;
         }
     }
@@ -77,8 +74,7 @@ pub fn hands_events_on(subject: Subject) -> Result<()> {
     let member = Member::start(subject, network, 3, None)?;
     wait::until("the subject in the pool", SETTLE_TIMEOUT, || sender.sees(&member.name, "alive").map(drop))?;
     sender.call(&["event", EVENT, "v2"])?;
-    let heard = |log: String| wait::check(log.contains(EVENT), || log);
-    wait::until("the subject to hear of the event", SETTLE_TIMEOUT, || heard(member.log()))?;
+    wait::until("the subject to hear of the event", SETTLE_TIMEOUT, || has(&member.log(), EVENT))?;
     sender.kill()?;
     // By then the member has gossiped the event as often as it ever will, so a new member can only get it by
     // push/pull.
@@ -88,8 +84,8 @@ pub fn hands_events_on(subject: Subject) -> Result<()> {
     indifferent.call(&["join", &address])?;
     let curious = Serf::start(network, 5, "serf-0.10", None)?;
     curious.call(&["join", "-replay", &address])?;
-    wait::until("a newcomer to hear of the event", SETTLE_TIMEOUT, || heard(curious.log()))?;
-    wait::check(heard(indifferent.log()).is_err(), || "a newcomer heard of an old event unasked".to_owned())
+    wait::until("a newcomer to hear of the event", SETTLE_TIMEOUT, || has(&curious.log(), EVENT))?;
+    wait::check(!indifferent.log().contains(EVENT), || "a newcomer heard of an old event unasked".to_owned())
 }
 
 /// A query reaches exactly the members that match its filters, whether Serf or our agent sends it.
@@ -197,7 +193,7 @@ pub fn relays_and_coalesces() -> Result<()> {
         };
         wait::until("the last event", SETTLE_TIMEOUT, || last().map(drop))?;
         let heard = format!("Received event: user-event: {name}");
-        wait::until("the real member's", SETTLE_TIMEOUT, || wait::check(real.log().contains(&heard), || real.log()))?;
+        wait::until("the real member's", SETTLE_TIMEOUT, || has(&real.log(), &heard))?;
         if last()? == 1 && real.log().matches(&heard).count() == 1 {
             return Ok(());
         }

@@ -1,20 +1,22 @@
 //! Two of three servers are lost for ever, and the third one continues with its data.
 
-use std::{fs, process::Command};
+use std::fs;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::steps::{answers, kill_and_start, voters, wait_for_answer};
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cli::has,
+    cluster::{Agent, Cluster, Role, SETTLE_TIMEOUT},
     http::{list, text},
-    ports::Network,
     subject::Program,
     wait,
 };
 
 /// Number of keys that are written before the loss.
 const KEYS: usize = 60;
+const RAFT: &str = "/v1/operator/raft/configuration";
 
 /// How the operator recovers the server that is left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,55 +30,34 @@ pub enum Way {
 }
 
 /// The server that is left has all its data and accepts writes, and a new server joins it.
-///
-/// # Errors
-///
-/// When something is not as expected. The message says what.
 pub fn one_of_three_is_left(way: Way) -> Result<()> {
-    let network = Network::free()?;
     // The state is in a snapshot and in the log that follows it.
     let settings = json!({ "raft_snapshot_threshold": 40, "raft_trailing_logs": 10 });
-    let mut servers = Vec::new();
-    for host in 1..=3 {
-        servers.push(Agent::start(network, host, Program::Lictor, Role::Server(3), &settings)?);
-    }
-    for server in &mut servers {
-        server.ready()?;
-    }
+    let mut cluster = Cluster::plain().servers(3).settings(settings).start()?;
     for n in 0..KEYS {
-        servers[0].http.put(&format!("/v1/kv/kept/{n}?flags={n}"), "x")?;
+        cluster.request("PUT", &format!("/v1/kv/kept/{n}?flags={n}"), "x")?;
     }
-    let lost_leader = super::rpc::leader(&servers)?;
-    let mut survivor = servers.remove((lost_leader + 1) % 3);
+    let mut survivor = cluster.servers.remove((cluster.leader()? + 1) % 3);
     wait::until("everything at the survivor", SETTLE_TIMEOUT, || holds(&survivor, "stale"))?;
-    let mut lost = servers;
-    lost.iter_mut().try_for_each(Agent::kill)?;
+    cluster.servers.iter_mut().try_for_each(Agent::kill)?;
     // The server answers neither reads nor writes any more.
     let answer = survivor.http.ask("/v1/kv/kept/1?consistent");
     wait::check(answer.is_err() || answer.is_ok_and(|answer| answer.status == 500), || "a quorum of one".into())?;
 
     let id = fs::read_to_string(survivor.data("node-id"))?;
-    let address = format!("{}:{}", network.address(survivor.host), network.ports.server);
-    let running = recover(&survivor, &["-dry-run"])?;
-    wait::check(running.contains("is in use by another process"), || running.clone())?;
+    let address = survivor.rpc().to_string();
+    has(&recover(&survivor, &["-dry-run"])?, "is in use by another process")?;
     survivor.kill()?;
-    let info = fs::read_to_string(survivor.data("raft/peers.info"))?;
-    wait::check(info.contains("operator raft recover"), || info.clone())?;
+    has(&fs::read_to_string(survivor.data("raft/peers.info"))?, "operator raft recover")?;
     let before = files(&survivor)?;
     let plan = recover(&survivor, &["-dry-run"])?;
-    let told = plan.contains(&format!("{KEYS} keys"))
-        && plan.contains("Voters after")
-        && plan.contains("Nothing was changed")
-        && lost.iter().all(|server| plan.contains(&server.name));
-    wait::check(told, || plan.clone())?;
+    [&format!("{KEYS} keys"), "Voters after", "Nothing was changed"].iter().try_for_each(|part| has(&plan, part))?;
+    cluster.servers.iter().try_for_each(|lost| has(&plan, &lost.name))?;
     wait::check(files(&survivor)? == before, || "the dry run changed files".into())?;
 
     let peers = survivor.data("raft/peers.json");
     match way {
-        Way::Command => {
-            let done = recover(&survivor, &[])?;
-            wait::check(done.contains("Done"), || done.clone())?;
-        }
+        Way::Command => has(&recover(&survivor, &[])?, "Done")?,
         Way::Objects => fs::write(&peers, json!([{ "id": id.trim(), "address": address }]).to_string())?,
         Way::Addresses => fs::write(&peers, json!([address]).to_string())?,
     }
@@ -84,42 +65,29 @@ pub fn one_of_three_is_left(way: Way) -> Result<()> {
     survivor.ready()?;
     wait::check(!peers.exists(), || "peers.json is still there".into())?;
     holds(&survivor, "consistent")?;
-    let after = survivor.http.get("/v1/operator/raft/configuration")?;
-    let servers = list(&after["Servers"]);
-    wait::check(servers.len() == 1 && text(&servers[0], "Address") == address, || after.to_string())?;
+    answers(&survivor, RAFT, |raft| matches!(list(&raft["Servers"]), [only] if text(only, "Address") == address))?;
     survivor.http.put("/v1/kv/after", "x")?;
 
     // A new server takes the place of a lost one.
-    let join = json!({ "retry_join": [network.address(survivor.host).to_string()] });
-    let mut fresh = Agent::start(network, 4, Program::Lictor, Role::Server(3), &join)?;
+    let join = json!({ "retry_join": [survivor.address()] });
+    let mut fresh = cluster.start_agent(Program::Lictor, Role::Server(3), &join)?;
     let servers = wait::until("the new server in the configuration", SETTLE_TIMEOUT, || {
-        let now = survivor.http.get("/v1/operator/raft/configuration")?;
+        let now = survivor.http.get(RAFT)?;
         wait::check(list(&now["Servers"]).len() == 2, || now.to_string()).map(|()| now)
     })?;
     // It must be healthy for 10 s before it gets a vote.
-    let voters = |now: &Value| list(&now["Servers"]).iter().filter(|server| server["Voter"] == true).count();
     wait::check(voters(&servers) == 1, || servers.to_string())?;
     fresh.ready()?;
     wait::until("everything at the new server", SETTLE_TIMEOUT, || holds(&fresh, "stale"))?;
-    wait::until("the new server's vote", SETTLE_TIMEOUT, || {
-        let now = survivor.http.get("/v1/operator/raft/configuration")?;
-        wait::check(voters(&now) == 2, || now.to_string())
-    })?;
+    wait_for_answer(&survivor, RAFT, |raft| voters(raft) == 2)?;
     // The recovered state survives a restart.
-    survivor.kill()?;
-    survivor.restart()?;
-    survivor.ready()?;
+    kill_and_start(&mut survivor)?;
     holds(&survivor, "consistent")
 }
 
 /// An invalid file stops the start and changes nothing. The message names the file.
-///
-/// # Errors
-///
-/// When something is not as expected. The message says what.
 pub fn bad_files_are_refused() -> Result<()> {
-    let mut server = Agent::start(Network::free()?, 1, Program::Lictor, Role::Server(1), &json!({}))?;
-    server.ready()?;
+    let mut server = Cluster::plain().start_server()?;
     server.http.put("/v1/kv/kept/0", "x")?;
     let peers = server.data("raft/peers.json");
     for (content, what) in [
@@ -131,10 +99,8 @@ pub fn bad_files_are_refused() -> Result<()> {
         server.kill()?;
         fs::write(&peers, content)?;
         server.restart()?;
-        wait::until("the refusal", SETTLE_TIMEOUT, || {
-            let ended = server.check_running().is_err();
-            wait::check(ended && server.log().contains(what), || format!("{content}: {}", server.log()))
-        })?;
+        server.ended()?;
+        has(&server.log(), what)?;
         wait::check(peers.exists(), || format!("{content}: the file is gone"))?;
     }
     fs::remove_file(&peers)?;
@@ -145,10 +111,8 @@ pub fn bad_files_are_refused() -> Result<()> {
     fs::create_dir(&own)?;
     fs::write(&foreign, "")?;
     server.restart()?;
-    wait::until("the refusal", SETTLE_TIMEOUT, || {
-        let refused = server.check_running().is_err() && server.log().contains("raft.db is a Consul server's");
-        wait::check(refused, || server.log())
-    })?;
+    server.ended()?;
+    has(&server.log(), "raft.db is a Consul server's")?;
     fs::remove_dir_all(&own)?;
     fs::rename(&aside, &own)?;
     server.restart()?;
@@ -165,12 +129,8 @@ fn holds(server: &Agent, mode: &str) -> Result<()> {
 
 /// Both outputs of `operator raft recover` on a server's data.
 fn recover(server: &Agent, flags: &[&str]) -> Result<String> {
-    let data = server.data("");
-    let output = Command::new(Program::Lictor.program()?)
-        .args(["operator", "raft", "recover", &format!("-data-dir={}", data.display())])
-        .args(flags)
-        .output()?;
-    Ok(format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr)))
+    let data = format!("-data-dir={}", server.data("").display());
+    Ok(server.cli().outcome(&[&["operator", "raft", "recover", &data], flags].concat())?.text())
 }
 
 /// All files in its raft directory.

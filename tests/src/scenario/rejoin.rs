@@ -7,12 +7,10 @@ use serde_json::json;
 
 use crate::{
     Result,
-    cluster::{Agent, Own, Role, SETTLE_TIMEOUT, Status},
-    ether::Switch,
-    gateway::Gateway,
+    cluster::{Agent, Cluster, Own, Role, SETTLE_TIMEOUT, Status},
     names::Name,
     ports::Network,
-    qemu::{self, Board},
+    qemu::LM3S6965EVB,
     serf::Serf,
     subject::Program,
     wait,
@@ -21,15 +19,9 @@ use crate::{
 /// Longest wait for a member to be found again. Every 30 s, an agent may contact a failed member. It always does if all
 /// other members have failed (gossip.md §9.8).
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(90);
-/// The warning in the log.
-const WARNING: &str = "joining reached nobody but this agent itself";
 
 /// A client whose only seed is itself logs a warning and continues to run. This holds for `retry_join` and for
 /// `start_join`.
-///
-/// # Errors
-///
-/// When something is not as expected. The message says what.
 pub fn warns_of_itself() -> Result<()> {
     for setting in ["retry_join", "start_join"] {
         let network = Network::free()?;
@@ -37,26 +29,22 @@ pub fn warns_of_itself() -> Result<()> {
         let mut settings = json!({ "retry_join": [] });
         settings[setting] = json!([own]);
         let agent = Agent::start(network, 1, Program::Lictor, Role::Client(1), &settings)?;
-        wait::until("the warning", SETTLE_TIMEOUT, || wait::check(agent.log().contains(WARNING), || agent.log()))?;
-        wait::until("its API", SETTLE_TIMEOUT, || agent.sees(&agent.name, Status::Alive))?;
+        agent.wait_for_log("joining reached nobody but this agent itself")?;
+        agent.node(&agent.name).wait_for_status(Status::Alive)?;
     }
     Ok(())
 }
 
 /// A real member has failed and starts again without a seed. Our agent, which has no seed either, finds it.
-///
-/// # Errors
-///
-/// When something is not as expected. The message says what.
 pub fn reconnects() -> Result<()> {
     let network = Network::free()?;
     let settings = json!({ "lictor": { "serf_only": true }, "retry_join": [] });
     let agent = Agent::start(network, 1, Program::Lictor, Role::Client(1), &settings)?;
     let mut serf = Serf::start(network, 2, "serf", None)?;
     wait::until("the real member to join", SETTLE_TIMEOUT, || serf.call(&["join", &agent.gossip().to_string()]))?;
-    wait::until("the real member", SETTLE_TIMEOUT, || agent.sees(&serf.name, Status::Alive))?;
+    agent.node(&serf.name).wait_for_status(Status::Alive)?;
     serf.kill()?;
-    wait::until("its failure", SETTLE_TIMEOUT, || agent.sees(&serf.name, Status::Failed))?;
+    agent.node(&serf.name).wait_for_status(Status::Failed)?;
     let name = serf.name.clone();
     drop(serf);
     let serf = Serf::start(network, 2, "serf", None)?;
@@ -70,33 +58,23 @@ pub fn reconnects() -> Result<()> {
 const SERVERS: &str = "servers.test";
 /// Longest time until clients and boards have found a new server at another address.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
-/// Last byte of the board's MAC address.
-const BOARD: u8 = 6;
 
 /// A server is lost with all its data, and the servers' host name then resolves to another server. Clients and a board,
 /// which run all the time, find the new server and appear in its catalog.
-///
-/// # Errors
-///
-/// When something is not as expected. The message says what.
 pub fn servers_are_others() -> Result<()> {
-    let network = Network::free()?;
-    let seed = format!("{SERVERS}:{}", network.ports.serf_lan);
-    let name = Name::new(SERVERS, network.address(1))?;
-    let mut first = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({}))?;
-    let start = |host| {
+    let mut cluster = Cluster::plain().program(Program::Consul).router().start()?;
+    let seed = format!("{SERVERS}:{}", cluster.network.ports.serf_lan);
+    let name = Name::new(SERVERS, cluster.server().address())?;
+    let start = || {
         let own = Own { name: Some(name.clone()), ..Own::default() };
-        Agent::start_by(own, network, host, Program::Lictor, Role::Client(1), &json!({ "retry_join": [seed] }))
+        let settings = json!({ "retry_join": [seed] });
+        Agent::start_by(own, cluster.network, cluster.next_host(), Program::Lictor, Role::Client(1), &settings)
     };
-    let clients = [start(2)?, start(3)?];
-    let switch = Switch::new(3);
-    let gateway = Gateway::new(&switch, &network)?;
-    gateway.set_name(SERVERS, network.address(1));
-    let (_, cable) = switch.plug()?;
+    let clients = [start()?, start()?];
+    cluster.router().gateway.set_name(SERVERS, cluster.server().address());
     let mut settings = Settings { node_name: "board-moved", ..Settings::default() };
     settings.seeds.push(&seed).map_err(|_| "more than four seeds")?;
-    let board = Board::start_model(&qemu::LM3S6965EVB, BOARD, qemu::Network::Cable(cable), &settings);
-    first.ready()?;
+    let board = cluster.add_board_with_settings(&LM3S6965EVB, settings)?;
     let all_there = |server: &Agent| {
         for member in [&clients[0].name, &clients[1].name, "board-moved"] {
             server.sees(member, Status::Alive)?;
@@ -104,12 +82,12 @@ pub fn servers_are_others() -> Result<()> {
         }
         clients.iter().try_for_each(|client| client.sees(&server.name, Status::Alive))
     };
-    wait::until("everybody at the first server", SETTLE_TIMEOUT, || all_there(&first))?;
+    wait::until("everybody at the first server", SETTLE_TIMEOUT, || all_there(cluster.server()))?;
 
-    first.kill()?;
-    name.set(network.address(4))?;
-    gateway.set_name(SERVERS, network.address(4));
-    let mut second = Agent::start(network, 4, Program::Consul, Role::Server(1), &json!({ "retry_join": [] }))?;
+    cluster.servers[0].kill()?;
+    let mut second = cluster.start_agent(Program::Consul, Role::Server(1), &json!({ "retry_join": [] }))?;
+    name.set(second.address())?;
+    cluster.router().gateway.set_name(SERVERS, second.address());
     second.ready()?;
     let since = Instant::now();
     wait::until("everybody at the second server", RECOVERY_TIME, || all_there(&second))?;

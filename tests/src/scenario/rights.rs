@@ -5,13 +5,12 @@ use std::{collections::HashMap, fs};
 
 use serde_json::{Value, json};
 
+use super::steps::wait_for_answer;
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cluster::{Agent, Cluster, KEY, ROOT},
     http,
     peers::root,
-    ports::Network,
-    scenario::KEY,
     subject::Program,
     wait,
 };
@@ -53,8 +52,7 @@ const DIFFERENT: [(&str, &str); 3] = [
     (r#"PUT /v1/catalog/register node {"Node":"far","Address":"127.0.0.1"}"#, "+?+++++?+"),
 ];
 
-/// The management token, the agent's recovery token, and one that does not exist.
-const ROOT: &str = "5f1d7b0e-8c3a-4a7e-9d52-1c6f0a9b3e11";
+/// The agent's recovery token, and one that does not exist.
 const RECOVERY: &str = "5f1d7b0e-8c3a-4a7e-9d52-1c6f0a9b3e12";
 const NOBODY: &str = "5f1d7b0e-8c3a-4a7e-9d52-1c6f0a9b3e13";
 
@@ -197,26 +195,18 @@ struct Asker {
 impl Asker {
     fn start(kind: Program) -> Result<Self> {
         let settings = json!({
-            "node_name": "one", "encrypt": KEY, "performance": {"raft_multiplier": 1, "leave_drain_time": "1ms"},
+            "node_name": "one", "performance": {"raft_multiplier": 1, "leave_drain_time": "1ms"},
             "connect": {"enabled": true},
-            "acl": {
-                "enabled": true, "default_policy": "deny",
-                "tokens": {"master": ROOT, "agent": ROOT, "agent_master": RECOVERY},
-            },
+            "acl": {"tokens": {"agent_master": RECOVERY}},
         });
-        let mut agent = Agent::start(Network::free()?, 1, kind, Role::Server(1), &settings)?;
-        agent.ready()?;
-        wait::until("the first token", SETTLE_TIMEOUT, || agent.http.get(&format!("/v1/acl/policies?token={ROOT}")))?;
+        let agent = Cluster::plain().program(kind).acls().encrypted().settings(settings).start_server()?;
         let (tokens, objects) = (HashMap::new(), HashMap::new());
         let mut asker = Asker { agent, tokens, identities: Default::default(), objects, last: 0 };
         for (method, path, body) in WORLD {
             asker.create(method, path, body)?;
         }
         for path in LATE {
-            wait::until(path, SETTLE_TIMEOUT, || {
-                let answer = asker.agent.http.get(&format!("{path}?token={ROOT}"))?;
-                wait::check(!shows_nothing(&answer), || answer.to_string())
-            })?;
+            wait_for_answer(&asker.agent, path, |answer| !shows_nothing(answer))?;
         }
         let nodes = ["one", "far"].map(|name| json!({"NodeName": name, "Datacenter": "dc1"}));
         let identities = [json!({"NodeIdentities": nodes}), json!({"ServiceIdentities": [{"ServiceName": "web"}]})];

@@ -2,30 +2,22 @@
 
 use serde_json::{Value, json};
 
+use super::steps::wait_for_answer;
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
-    ports::Network,
+    cli::has,
+    cluster::{Cluster, SETTLE_TIMEOUT},
     subject::Program,
     wait,
 };
 
 /// Registers a service with a sidecar on a client, changes only its upstream, restarts the client, and deregisters it.
-///
-/// # Errors
-///
-/// When something is not as expected. The message says what.
 pub fn reach_the_catalog(server: Program, client: Program) -> Result<()> {
-    let network = Network::free()?;
-    let mut server = Agent::start(network, 1, server, Role::Server(1), &json!({}))?;
-    server.ready()?;
-    let mut client = Agent::start(network, 2, client, Role::Client(1), &json!({}))?;
-    client.ready()?;
+    let mut cluster = Cluster::plain().program(server).client(client).start()?;
+    let (server, client) = (&cluster.servers[0], &mut cluster.clients[0]);
     let shows = |wanted: Value| {
-        wait::until("the sidecar in the catalog", SETTLE_TIMEOUT, || {
-            let found = server.http.get("/v1/catalog/connect/web")?;
-            let shown = [&found[0]["ServicePort"], &found[0]["ServiceProxy"]["Upstreams"][0]["LocalBindPort"]];
-            if json!(shown) == wanted { Ok(()) } else { Err(format!("not {wanted}, but {found}").into()) }
+        wait_for_answer(server, "/v1/catalog/connect/web", |found| {
+            json!([found[0]["ServicePort"], found[0]["ServiceProxy"]["Upstreams"][0]["LocalBindPort"]]) == wanted
         })
     };
     for port in [9191, 9192] {
@@ -45,11 +37,9 @@ pub fn reach_the_catalog(server: Program, client: Program) -> Result<()> {
     client.http.put("/v1/agent/service/register", &json!({ "Name": "later" }).to_string())?;
     let log = wait::until("the first sync", SETTLE_TIMEOUT, || {
         let log = client.log().split_off(before);
-        if log.contains("Synced service: service=later") { Ok(log) } else { Err(log.into()) }
+        has(&log, "Synced service: service=later").map(|()| log)
     })?;
-    if log.contains("Synced service: service=web") {
-        return Err(format!("an unchanged service was written again: {log}").into());
-    }
+    wait::check(!log.contains("Synced service: service=web"), || format!("it has written web again: {log}"))?;
     shows(json!([21_000, 9192]))?;
     client.http.put("/v1/agent/service/deregister/web", "")?;
     shows(json!([null, null]))

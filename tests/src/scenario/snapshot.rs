@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
+use super::steps::{answers, has_status};
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cluster::{Agent, Builder, Cluster, SETTLE_TIMEOUT},
     http::{list, text},
-    ports::Network,
     subject::Program,
     wait,
 };
@@ -16,16 +16,8 @@ const KEYS: usize = 40;
 /// Size of each value in bytes. The values do not compress.
 const VALUE: usize = 60_000;
 
-fn servers(kind: Program, count: u8) -> Result<Vec<Agent>> {
-    let network = Network::free()?;
-    let mut servers = Vec::new();
-    for host in 1..=count {
-        servers.push(Agent::start(network, host, kind, Role::Server(count), &json!({"connect": {"enabled": false}}))?);
-    }
-    for server in &mut servers {
-        server.ready()?;
-    }
-    Ok(servers)
+fn without_mesh<'a>(kind: Program) -> Builder<'a> {
+    Cluster::plain().program(kind).settings(json!({"connect": {"enabled": false}}))
 }
 
 /// Text that no compression makes shorter than three quarters.
@@ -57,7 +49,7 @@ fn fill(server: &Agent) -> Result<()> {
     let query = json!({"Name": "find-web", "Service": {"Service": "web", "Tags": ["v1"]}, "DNS": {"TTL": "7s"}});
     server.http.post("/v1/query", &query.to_string())?;
     let session = json!({"Node": "outside", "NodeChecks": [], "Checks": [], "Name": "holder"}).to_string();
-    let session: Value = serde_json::from_str(&server.http.put("/v1/session/create", &session)?.body)?;
+    let session = server.http.request("PUT", "/v1/session/create", &session)?;
     let locked = server.http.put(&format!("/v1/kv/locked?acquire={}", text(&session, "ID")), "me")?;
     wait::check(locked.body.trim() == "true", || format!("the lock: {locked:?}"))
 }
@@ -86,41 +78,35 @@ fn is_filled(server: &Agent) -> Result<()> {
     wait::check(same, || format!("{}: {rows}", server.name))?;
     for entry in config_entries() {
         let (kind, name) = (text(&entry, "Kind"), text(&entry, "Name"));
-        let now = server.http.get(&format!("/v1/config/{kind}/{name}?consistent"))?;
-        let same = entry.as_object().is_some_and(|fields| fields.iter().all(|(field, value)| now[field] == *value));
-        wait::check(same, || format!("{}: {now}", server.name))?;
+        answers(server, &format!("/v1/config/{kind}/{name}?consistent"), |now| {
+            entry.as_object().is_some_and(|fields| fields.iter().all(|(field, value)| now[field] == *value))
+        })?;
     }
-    let found = server.http.get("/v1/query/find-web/execute?consistent")?;
-    let same = text(&found["DNS"], "TTL") == "7s" && found["Nodes"][0]["Service"]["Port"] == 80;
-    wait::check(same, || format!("{}: {found}", server.name))?;
+    answers(server, "/v1/query/find-web/execute?consistent", |found| {
+        text(&found["DNS"], "TTL") == "7s" && found["Nodes"][0]["Service"]["Port"] == 80
+    })?;
     let locked = server.http.get("/v1/kv/locked?consistent")?;
-    let session = text(&list(&locked)[0], "Session").to_owned();
-    let sessions = server.http.get(&format!("/v1/session/info/{session}?consistent"))?;
-    let held = list(&sessions).first().is_some_and(|session| text(session, "Name") == "holder");
-    wait::check(held, || format!("{}: {locked} {sessions}", server.name))
+    let session = text(&locked[0], "Session");
+    answers(server, &format!("/v1/session/info/{session}?consistent"), |sessions| sessions[0]["Name"] == "holder")
 }
 
 /// Three servers of kind `to` restore an archive of `from`. They continue to work, and their indexes continue to
 /// grow.
-///
-/// # Errors
-///
-/// When something is not as expected. The message says what.
 pub fn restores(from: Program, to: Program) -> Result<()> {
-    let source = servers(from, 1)?.remove(0);
+    let source = without_mesh(from).start_server()?;
     fill(&source)?;
-    let archive = source.http.get_bytes("/v1/snapshot")?;
+    let archive = source.snapshot()?;
     let greatest = source.http.ask("/v1/kv/locked")?.index.ok_or("no index")?;
 
-    let targets = servers(to, 3)?;
+    let cluster = without_mesh(to).servers(3).start()?;
+    let targets = &cluster.servers;
     targets[0].http.put("/v1/kv/own", "x")?;
     // Send it to each server. Two of the three must forward it to the leader.
-    for target in &targets {
+    for target in targets {
         target.http.put_bytes("/v1/snapshot", &archive)?;
-        for server in &targets {
+        for server in targets {
             wait::until("the archive's content", SETTLE_TIMEOUT, || is_filled(server))?;
-            let own = server.http.ask("/v1/kv/own?consistent")?;
-            wait::check(own.status == 404, || format!("{} still has its own key", server.name))?;
+            has_status(server.http.ask("/v1/kv/own?consistent")?, 404)?;
         }
     }
     targets[1].http.put("/v1/kv/after", "x")?;
@@ -133,14 +119,10 @@ pub fn restores(from: Program, to: Program) -> Result<()> {
 }
 
 /// Bad archives are refused and change nothing. The message says what is wrong.
-///
-/// # Errors
-///
-/// When something is not as expected. The message says what.
 pub fn refuses(kind: Program) -> Result<()> {
-    let server = servers(kind, 1)?.remove(0);
+    let server = without_mesh(kind).start_server()?;
     fill(&server)?;
-    let archive = server.http.get_bytes("/v1/snapshot")?;
+    let archive = server.snapshot()?;
     let mut flipped = archive.clone();
     let middle = flipped.len() / 2;
     flipped[middle] ^= 0xff;

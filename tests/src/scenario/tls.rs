@@ -1,22 +1,19 @@
 //! Tests clusters whose members reject connections without a certificate.
 
-use std::{
-    path::Path,
-    process::Command,
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-};
+use std::{path::Path, time::Duration};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::KEY;
+use super::steps::{answers, kill_and_start, stop_and_start, wait_for_answer};
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT, START_TIMEOUT, Status},
+    cli::Cli,
+    cluster::{Agent, Cluster, ROOT, Role, SETTLE_TIMEOUT, Status},
+    faults::Load,
     http::{list, text},
-    ports::{Network, Ports},
-    proxy::Proxy,
+    mesh,
+    ports::Network,
     subject::Program,
     wait,
 };
@@ -24,23 +21,16 @@ use crate::{
 /// The value that is written. It must not be readable on the network.
 const SECRET: &str = "a value that only members may read";
 
-/// The agents' token. Without a token, the servers reject all requests.
-const TOKEN: &str = "2f1b5c62-7a8e-4d0c-9b1f-0c7a5d9e3b48";
-
 /// Certificates as Consul's own command creates them.
 struct Certificates(TempDir);
 
 impl Certificates {
     fn new() -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("lictor-test-").tempdir()?;
-        let make = |args: &[&str]| -> Result<()> {
-            let output =
-                Command::new(Program::Consul.program()?).arg("tls").args(args).current_dir(folder.path()).output()?;
-            wait::check(output.status.success(), || String::from_utf8_lossy(&output.stderr).into_owned())
-        };
-        make(&["ca", "create"])?;
-        make(&["cert", "create", "-server", "-dc=dc1"])?;
-        make(&["cert", "create", "-client", "-dc=dc1"])?;
+        let consul = Cli::new(&std::path::absolute(Program::Consul.program()?)?, folder.path());
+        consul.run("tls ca create")?;
+        consul.run("tls cert create -server -dc=dc1")?;
+        consul.run("tls cert create -client -dc=dc1")?;
         Ok(Certificates(folder))
     }
 
@@ -58,84 +48,54 @@ impl Certificates {
     }
 }
 
-/// Returns `first` with the keys of `more`.
-fn with(mut first: Value, more: &Value) -> Value {
-    for (key, value) in more.as_object().into_iter().flatten() {
-        first[key] = value.clone();
-    }
-    first
-}
-
 /// Starts a server and a client whose connections go through a recorder. Returns whether it recorded the written value.
 fn written_and_heard(server: Program, client: Program, is_secret: bool) -> Result<bool> {
     let certificates = Certificates::new()?;
     let network = Network::free()?;
-    let Ports { http, dns, server: rpc, serf_lan, serf_wan } = network.ports;
-    let proxy = Proxy::new(network);
-    (1..=2).try_for_each(|host| proxy.add(host))?;
-    proxy.record();
-    let settings = |host: u8, own: &str| {
-        let common = json!({ "advertise_addr": proxy.address(host).to_string(), "encrypt": KEY });
-        if !is_secret {
-            return common;
-        }
-        // HTTPS uses the port of DNS, which this test does not need.
-        let ports =
-            json!({ "http": http, "https": dns, "dns": -1, "server": rpc, "serf_lan": serf_lan, "serf_wan": serf_wan });
+    let mut builder = Cluster::plain().network(network).program(server).encrypted().cuttable();
+    if is_secret {
         let strict = json!({
-            "verify_incoming": true, "verify_outgoing": true, "verify_server_hostname": true, "ports": ports,
-            "acl": {
-                "enabled": true, "default_policy": "deny",
-                "tokens": { "master": TOKEN, "agent": TOKEN, "default": TOKEN },
-            },
+            "verify_incoming": true, "verify_outgoing": true, "verify_server_hostname": true,
+            // HTTPS uses the port of DNS, which this test does not need.
+            "ports": { "https": network.ports.dns, "dns": -1 },
+            "acl": { "tokens": { "default": ROOT } },
         });
-        with(with(common, &strict), &certificates.settings(own))
-    };
-    let mut server = Agent::start(network, 1, server, Role::Server(1), &settings(1, "server"))?;
-    server.ready()?;
-    let mut client = Agent::start(network, 2, client, Role::Client(1), &settings(2, "client"))?;
-    client.ready()?;
+        builder = builder.acls().settings(strict);
+        builder = builder.settings(certificates.settings("client")).server_settings(certificates.settings("server"));
+    }
+    let mut cluster = builder.start()?;
+    cluster.proxy().record();
+    cluster.add_client(client, &json!({}))?;
+    let client = &cluster.clients[0];
     // The client also sends its own registrations to the servers over RPC.
-    client.http.put("/v1/agent/service/register", &json!({ "Name": "web", "Port": 8080 }).to_string())?;
-    wait::until("the client and its service", SETTLE_TIMEOUT, || {
-        server.sees(&client.name, Status::Alive)?;
-        server.shows_check(&client.name, "serfHealth", "passing")?;
-        server.shows_service(&client.name, "web")
-    })?;
+    register_web(client)?;
+    cluster.node(&client.name).wait_for_service("web")?;
     client.http.put("/v1/kv/secret", SECRET)?;
     let value = client.http.ask("/v1/kv/secret?raw")?;
     wait::check(value.body == SECRET, || format!("{value:?}"))?;
     if is_secret {
-        commands_need_a_certificate(&server, &certificates)?;
+        commands_need_a_certificate(cluster.server(), &certificates)?;
     }
-    let (heard, bytes) = proxy.has_carried(SECRET);
+    let (heard, bytes) = cluster.proxy().has_carried(SECRET);
     wait::check(bytes > SECRET.len(), || "the recorder heard nothing".to_owned())?;
     Ok(heard)
 }
 
 /// Runs the real command line against the HTTPS port of `agent`.
 fn commands_need_a_certificate(agent: &Agent, certificates: &Certificates) -> Result<()> {
-    let address = format!("-http-addr=https://{}:{}", agent.network.address(agent.host), agent.network.ports.dns);
+    let address = format!("-http-addr=https://{}:{}", agent.address(), agent.network.ports.dns);
     let ca = format!("-ca-file={}", certificates.file("consul-agent-ca.pem"));
-    let own = ["cert", "key"].map(|part| {
-        let file = if part == "cert" { "dc1-client-consul-0.pem" } else { "dc1-client-consul-0-key.pem" };
-        format!("-client-{part}={}", certificates.file(file))
-    });
+    let cert = format!("-client-cert={}", certificates.file("dc1-client-consul-0.pem"));
+    let key = format!("-client-key={}", certificates.file("dc1-client-consul-0-key.pem"));
     for kind in [Program::Consul, Program::Lictor] {
-        let get = |flags: &[&String]| -> Result<_> {
-            let mut command = Command::new(kind.program()?);
-            Ok(command
-                .args(["kv", "get", "-tls-server-name=localhost", &address])
-                .args(flags)
-                .arg("secret")
-                .output()?)
+        let cli = agent.cli().with_program(kind)?;
+        let get = |flags: &[&str]| {
+            cli.outcome(&[&["kv", "get", "-tls-server-name=localhost", &address], flags, &["secret"]].concat())
         };
-        let output = get(&[&ca, &own[0], &own[1]])?;
-        let (value, complaint) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        wait::check(value.trim_end() == SECRET, || format!("{kind:?}: {value} {complaint}"))?;
-        for flags in [&[&ca][..], &[&own[0], &own[1]]] {
-            let refused = get(flags)?;
-            wait::check(!refused.status.success(), || format!("{kind:?} needs no more than {flags:?}"))?;
+        let read = get(&[&ca, &cert, &key])?;
+        wait::check(read.out.trim_end() == SECRET, || format!("{kind:?}: {read:?}"))?;
+        for flags in [&[ca.as_str()][..], &[&cert, &key]] {
+            wait::check(get(flags)?.code != 0, || format!("{kind:?} needs no more than {flags:?}"))?;
         }
     }
     Ok(())
@@ -143,10 +103,6 @@ fn commands_need_a_certificate(agent: &Agent, certificates: &Certificates) -> Re
 
 /// A server that rejects everything else accepts a client with the gossip key, a certificate and a token. The data that
 /// the client writes cannot be read on the network. Without TLS it can, which shows that the recorder works.
-///
-/// # Errors
-///
-/// The expectation that was not met.
 pub fn all_is_secret(server: Program, client: Program) -> Result<()> {
     let heard = written_and_heard(server, client, false)?;
     wait::check(heard, || "the recorder does not hear what is plain".to_owned())?;
@@ -156,127 +112,85 @@ pub fn all_is_secret(server: Program, client: Program) -> Result<()> {
 
 /// A server that requires certificates accepts a client that has only `ca_file`, and gives it a certificate. Both
 /// continue to work after a restart.
-///
-/// # Errors
-///
-/// The expectation that was not met.
 pub fn clients_get_certificates(server: Program, client: Program) -> Result<()> {
     let certificates = Certificates::new()?;
-    let network = Network::free()?;
-    let own = json!({
-        "encrypt": KEY, "verify_incoming": true, "verify_server_hostname": true, "auto_encrypt": { "allow_tls": true },
-        "connect": { "enabled": true },
-    });
-    let mut server = Agent::start(network, 1, server, Role::Server(1), &with(own, &certificates.settings("server")))?;
-    server.ready()?;
-    let own = json!({
-        "encrypt": KEY, "ca_file": certificates.file("consul-agent-ca.pem"), "auto_encrypt": { "tls": true },
-    });
-    let mut client = Agent::start(network, 2, client, Role::Client(1), &own)?;
-    client.ready()?;
-    client.http.put("/v1/agent/service/register", &json!({ "Name": "web", "Port": 8080 }).to_string())?;
-    is_served(&server, &client, "first")?;
-    for agent in [&server, &client] {
+    let strict =
+        json!({ "verify_incoming": true, "verify_server_hostname": true, "auto_encrypt": { "allow_tls": true } });
+    let builder = mesh::cluster().program(server).encrypted();
+    let mut cluster = builder.server_settings(strict).server_settings(certificates.settings("server")).start()?;
+    let asks = json!({ "ca_file": certificates.file("consul-agent-ca.pem"), "auto_encrypt": { "tls": true } });
+    register_web(cluster.add_client(client, &asks)?)?;
+    is_served(&cluster, "first")?;
+    for agent in cluster.agents() {
         for path in ["/v1/connect/ca/roots", "/v1/agent/connect/ca/roots"] {
-            let known = agent.http.get(path)?;
-            let authority = text(&known["Roots"][0], "RootCert");
-            wait::check(authority.starts_with("-----BEGIN CERTIFICATE"), || format!("{path}: {known}"))?;
+            answers(agent, path, |known| text(&known["Roots"][0], "RootCert").starts_with("-----BEGIN CERTIFICATE"))?;
         }
     }
-    server.terminate()?;
-    server.restart()?;
-    server.ready()?;
-    is_served(&server, &client, "second")?;
-    client.kill()?;
-    client.restart()?;
-    client.ready()?;
-    is_served(&server, &client, "third")
+    cluster.restart()?;
+    is_served(&cluster, "second")?;
+    kill_and_start(&mut cluster.clients[0])?;
+    is_served(&cluster, "third")
 }
 
 /// All agents have the same certificate, which is also the authority that they trust. `openssl req -x509` creates such
 /// certificates.
-///
-/// # Errors
-///
-/// The expectation that was not met.
 pub fn one_certificate_is_enough(server: Program, client: Program) -> Result<()> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../agent-std/rpc/src/tls/fixtures/authority.pem");
     let settings = json!({
         "ca_file": file, "cert_file": file, "key_file": file, "verify_incoming": true, "verify_outgoing": true,
         "verify_server_hostname": true,
     });
-    let network = Network::free()?;
-    let mut server = Agent::start(network, 1, server, Role::Server(1), &settings)?;
-    server.ready()?;
-    let mut client = Agent::start(network, 2, client, Role::Client(1), &settings)?;
-    client.ready()?;
-    client.http.put("/v1/agent/service/register", &json!({ "Name": "web", "Port": 8080 }).to_string())?;
-    is_served(&server, &client, "only")
+    let cluster = Cluster::plain().program(server).client(client).settings(settings).start()?;
+    register_web(&cluster.clients[0])?;
+    is_served(&cluster, "only")
+}
+
+fn register_web(client: &Agent) -> Result<()> {
+    client.http.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 8080}"#).map(drop)
 }
 
 /// Checks that the data which the client registers and writes arrives at the server.
-fn is_served(server: &Agent, client: &Agent, value: &str) -> Result<()> {
+fn is_served(cluster: &Cluster, value: &str) -> Result<()> {
+    let client = &cluster.clients[0];
     wait::until("the client to be served", SETTLE_TIMEOUT, || client.http.put("/v1/kv/value", value))?;
-    wait::until("its service", SETTLE_TIMEOUT, || server.shows_service(&client.name, "web"))?;
-    let read = server.http.ask("/v1/kv/value?raw")?;
+    cluster.node(&client.name).wait_for_service("web")?;
+    let read = cluster.server().http.ask("/v1/kv/value?raw")?;
     wait::check(read.body == value, || format!("{read:?}"))
 }
 
 /// Three servers and a client change to TLS while keys are written: certificates first, then `verify_outgoing`, then
 /// `verify_incoming`, each by a reload of one agent after the other. Finally, each server is restarted.
-///
-/// # Errors
-///
-/// The expectation that was not met.
 pub fn a_running_cluster_changes_over(kind: Program) -> Result<()> {
     let certificates = Certificates::new()?;
-    let network = Network::free()?;
-    let mut agents = Vec::new();
-    for host in 1..=4 {
-        let role = if host == 4 { Role::Client(3) } else { Role::Server(3) };
-        agents.push(Agent::start(network, host, kind, role, &json!({ "encrypt": KEY }))?);
-    }
-    for agent in &mut agents {
-        agent.ready()?;
-    }
-    let (writer, stop) = (agents[3].http.clone(), AtomicBool::new(false));
-    thread::scope(|scope| -> Result<()> {
-        let writing = scope.spawn(|| -> Result<usize> {
-            let mut written = 0;
-            while !stop.load(Ordering::Relaxed) {
-                writer.put(&format!("/v1/kv/{written}"), "value")?;
-                written += 1;
-            }
-            Ok(written)
-        });
-        let changed = change_over(&agents, &certificates);
-        stop.store(true, Ordering::Relaxed);
-        let written = writing.join().map_err(|_| "the writer panicked")?;
-        changed?;
-        wait::check(written? > 0, || "nothing was written meanwhile".to_owned())
-    })?;
-    start_anew(&mut agents)?;
+    let mut cluster = Cluster::plain().program(kind).servers(3).clients(1).encrypted().start()?;
+    let http = cluster.clients[0].http.clone();
+    // A load makes at least one write, and every write must succeed.
+    let mut writer =
+        Load::start("the writer", Duration::ZERO, move |n| http.put(&format!("/v1/kv/{n}"), "value").map(drop));
+    change_over(&cluster, &certificates)?;
+    writer.stop()?;
+    start_anew(&mut cluster)?;
     // An agent that has not changed is rejected, and receives the reason.
-    let mut late = Agent::start(network, 5, kind, Role::Client(3), &json!({ "encrypt": KEY }))?;
+    let late = cluster.start_agent(kind, Role::Client(3), &json!({}))?;
     wait::until("the one without TLS to be turned away", SETTLE_TIMEOUT, || {
-        late.sees(&agents[0].name, Status::Alive)?;
+        late.sees(&cluster.server().name, Status::Alive)?;
         let answer = late.http.try_put("/v1/kv/late", "value")?;
         wait::check(answer.status == 500 && answer.body.contains("verify_outgoing"), || format!("{answer:?}"))?;
-        let logs: String = agents.iter().map(Agent::log).collect();
+        let logs: String = cluster.agents().map(Agent::log).collect();
         wait::check(logs.contains("Non-TLS connection attempted with VerifyIncoming set"), || "no log of it".to_owned())
-    })?;
-    late.kill()
+    })
 }
 
-fn change_over(agents: &[Agent], certificates: &Certificates) -> Result<()> {
+fn change_over(cluster: &Cluster, certificates: &Certificates) -> Result<()> {
     for step in [
         json!({}),
         json!({ "verify_outgoing": true, "verify_server_hostname": true }),
         json!({ "verify_incoming": true }),
     ] {
-        for agent in agents {
+        for agent in cluster.agents() {
             let own = if agent.host == 4 { "client" } else { "server" };
-            agent.set(&with(certificates.settings(own), &step))?;
+            agent.set(&certificates.settings(own))?;
+            agent.set(&step)?;
             agent.http.put("/v1/agent/reload", "")?;
         }
     }
@@ -285,21 +199,14 @@ fn change_over(agents: &[Agent], certificates: &Certificates) -> Result<()> {
 
 /// Restarts one server after the other, because older connections continue without TLS until one of their ends
 /// restarts.
-fn start_anew(agents: &mut [Agent]) -> Result<()> {
-    for at in 0..3 {
-        agents[at].terminate()?;
-        agents[at].restart()?;
-        agents[at].ready()?;
-        wait::until("the servers to be one cluster again", START_TIMEOUT, || {
-            let peers = agents[at].http.get("/v1/operator/autopilot/health")?;
-            let healthy = list(&peers["Servers"]).iter().filter(|server| server["Healthy"] == true).count();
-            wait::check(healthy == 3, || {
-                let names: Vec<&str> = list(&peers["Servers"]).iter().map(|server| text(server, "Name")).collect();
-                format!("{healthy} of {names:?} are healthy")
-            })
+fn start_anew(cluster: &mut Cluster) -> Result<()> {
+    for server in &mut cluster.servers {
+        stop_and_start(server)?;
+        wait_for_answer(server, "/v1/operator/autopilot/health", |health| {
+            list(&health["Servers"]).iter().filter(|server| server["Healthy"] == true).count() == 3
         })?;
         // A request to a server that is stopping may fail. The next attempt succeeds.
-        wait::until("a write", SETTLE_TIMEOUT, || agents[3].http.put("/v1/kv/after", "value"))?;
+        wait::until("a write", SETTLE_TIMEOUT, || cluster.clients[0].http.put("/v1/kv/after", "value"))?;
     }
     Ok(())
 }

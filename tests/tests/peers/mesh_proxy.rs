@@ -11,16 +11,15 @@ use std::{
 use agent_tests::{
     Result, clients,
     clock::Clock,
-    cluster::{Agent, Own, Role, SETTLE_TIMEOUT},
+    cluster::{Agent, Builder, Cluster, ROOT, SETTLE_TIMEOUT},
     http::{Client, list, text},
     mesh::{self, Echo, Plan, Proxy, ProxyCommand, Service},
-    ports::Network,
     process::Process,
     scenario::{
         mesh_denials::{self, Denial, Fault, Round},
         mesh_trust,
     },
-    subject::Program::{self, Consul, Lictor},
+    subject::Program::{Consul, Lictor},
     wait,
 };
 use rustix::process::Signal;
@@ -28,28 +27,15 @@ use serde_json::{Value, json};
 
 const OURS: Proxy = Proxy::Command(Lictor);
 const CONSULS: Proxy = Proxy::Command(Consul);
-const ROOT: &str = "c0ffee00-0000-4000-8000-000000000001";
 
-/// Starts a server and clients. Those of Lictor in `own_proxies` are the proxies of their services.
-fn cluster<const N: usize>(
-    programs: [Program; N],
-    own_proxies: &[usize],
-    settings: &Value,
-    own: impl Fn() -> Own,
-) -> [Agent; N] {
-    let network = Network::free().unwrap();
-    let mut agents: [Agent; N] = std::array::from_fn(|at| {
-        let mut settings = settings.clone();
-        settings["connect"]["enabled"] = true.into();
-        settings["log_level"] = "info".into();
-        if own_proxies.contains(&at) {
-            settings["lictor"]["proxies"] = true.into();
-        }
-        let role = if at == 0 { Role::Server(1) } else { Role::Client(1) };
-        Agent::start_by(own(), network, at as u8 + 1, programs[at], role, &settings).unwrap()
-    });
-    agents.iter_mut().try_for_each(Agent::ready).unwrap();
-    agents
+/// A cluster whose agents all have the mesh.
+fn meshed<'a>() -> Builder<'a> {
+    Cluster::plain().settings(json!({"connect": {"enabled": true}, "log_level": "info"}))
+}
+
+/// The settings of an agent that is the proxy of its services.
+fn own_proxies() -> Value {
+    json!({"lictor": {"proxies": true}})
 }
 
 fn start(agent: &Agent, proxy: Proxy, name: &str, upstreams: &[&str]) -> Service {
@@ -73,21 +59,23 @@ fn is_closed(address: SocketAddr) {
 
 #[test]
 fn all_proxies_call_each_other_obey_new_denials_and_need_no_server() {
-    let [mut server, lictor, consul, proxying] =
-        cluster([Lictor, Lictor, Consul, Lictor], &[3], &json!({}), Own::default);
+    let mut cluster = meshed().client(Lictor).client(Consul).start().unwrap();
+    cluster.add_client(Lictor, &own_proxies()).unwrap();
+    let server = &mut cluster.servers[0];
+    let [lictor, consul, proxying] = &cluster.clients[..] else { unreachable!("there are three clients") };
     let all = [
-        ("ours-at-lictor", &lictor, OURS),
-        ("ours-at-consul", &consul, OURS),
-        ("agent", &proxying, Proxy::Agent),
-        ("consuls-at-lictor", &lictor, CONSULS),
-        ("consuls-at-consul", &consul, CONSULS),
+        ("ours-at-lictor", lictor, OURS),
+        ("ours-at-consul", consul, OURS),
+        ("agent", proxying, Proxy::Agent),
+        ("consuls-at-lictor", lictor, CONSULS),
+        ("consuls-at-consul", consul, CONSULS),
     ];
     let names = all.map(|(name, ..)| name);
     let query = json!({"Name": "near", "Service": {"Service": "agent"}});
-    mesh::ask(&server, "POST", "/v1/query", "", &query).unwrap();
+    mesh::ask(server, "POST", "/v1/query", "", &query).unwrap();
     let upstreams = [&names[..], &["near.query", "unused"]].concat();
     let services = all.map(|(name, agent, proxy)| start(agent, proxy, name, &upstreams));
-    let _unused = start(&lictor, OURS, "unused", &[]);
+    let _unused = start(lictor, OURS, "unused", &[]);
     let ours = &services[..3];
     for caller in &services {
         for name in &upstreams[..=names.len()] {
@@ -107,7 +95,7 @@ fn all_proxies_call_each_other_obey_new_denials_and_need_no_server() {
     let (denied, other) = (&services[3], &services[0]);
     for (called, (_, agent, _)) in ours.iter().zip(all) {
         let (open, unconcerned) = (denied.call(&called.name).unwrap(), other.call(&called.name).unwrap());
-        mesh::intend(&server, "", &denied.name, "deny", &called.name).unwrap();
+        mesh::intend(server, "", &denied.name, "deny", &called.name).unwrap();
         mesh::ends(&open).unwrap();
         denied.call(&called.name).unwrap_err();
         mesh::echoes(&unconcerned).unwrap();
@@ -127,7 +115,7 @@ fn all_proxies_call_each_other_obey_new_denials_and_need_no_server() {
 
 #[test]
 fn the_agent_follows_its_registrations() {
-    let [agent] = cluster([Lictor], &[0], &json!({}), Own::default);
+    let agent = meshed().settings(own_proxies()).start_server().unwrap();
     let (web, db) = (start(&agent, Proxy::Agent, "web", &["db"]), start(&agent, Proxy::Agent, "db", &[]));
     let open = web.reaches("db").unwrap();
     let elsewhere = SocketAddr::new(agent.network.address(2), db.public.port());
@@ -152,8 +140,8 @@ fn the_agent_follows_its_registrations() {
 
 #[test]
 fn a_proxy_is_closed_while_its_registration_cannot_be_used() {
-    for (proxy, own_proxies) in [(Proxy::Agent, &[0][..]), (OURS, &[])] {
-        let [agent] = cluster([Lictor], own_proxies, &json!({}), Own::default);
+    for (proxy, settings) in [(Proxy::Agent, own_proxies()), (OURS, json!({}))] {
+        let agent = meshed().settings(settings).start_server().unwrap();
         let web = start(&agent, proxy, "web", &["web"]);
         let (open, mut wrong) = (web.reaches("web").unwrap(), web.registration.clone());
         let clash =
@@ -177,8 +165,8 @@ fn flags_make_a_proxy_that_is_registered_while_it_runs() {
     thread::scope(|scope| {
         for (program, signal) in [(Lictor, Signal::TERM), (Consul, Signal::INT)] {
             scope.spawn(move || {
-                let own_proxies: &[usize] = if program == Lictor { &[0] } else { &[] };
-                let [agent] = cluster([program], own_proxies, &json!({}), Own::default);
+                let settings = if program == Lictor { own_proxies() } else { json!({}) };
+                let agent = meshed().program(program).settings(settings).start_server().unwrap();
                 let echo = Echo::start(agent.gossip().ip()).unwrap();
                 let [public, upstream] = mesh::free_addresses(echo.address.ip(), 2).unwrap()[..] else {
                     unreachable!()
@@ -210,13 +198,12 @@ fn flags_make_a_proxy_that_is_registered_while_it_runs() {
 
 #[test]
 fn proxies_have_the_rights_of_their_tokens() {
-    let acl = json!({"acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": ROOT, "agent": ROOT}}});
-    let [server, lictor, consul] = cluster([Lictor, Lictor, Consul], &[0], &acl, Own::default);
+    let cluster = meshed().client(Lictor).client(Consul).acls().server_settings(own_proxies()).start().unwrap();
+    let (server, lictor, consul) = (cluster.server(), &cluster.clients[0], &cluster.clients[1]);
     let token = |service: &str| {
-        let wanted = json!({"ServiceIdentities": [{"ServiceName": service}]});
-        wait::until("a token", SETTLE_TIMEOUT, || mesh::ask(&server, "PUT", "/v1/acl/token", ROOT, &wanted)).unwrap()
+        cluster.put("/v1/acl/token", &json!({"ServiceIdentities": [{"ServiceName": service}]})).unwrap()
     };
-    let all = [("a", &server, Proxy::Agent), ("b", &lictor, OURS), ("c", &consul, OURS)];
+    let all = [("a", server, Proxy::Agent), ("b", lictor, OURS), ("c", consul, OURS)];
     let (names, tokens) = (all.map(|(name, ..)| name), all.map(|(name, ..)| token(name)));
     let start = |((name, agent, proxy), token): ((&str, &Agent, Proxy), &Value)| {
         let plan = Plan { name, upstreams: &names, token: text(token, "SecretID"), ..Plan::default() };
@@ -230,29 +217,28 @@ fn proxies_have_the_rights_of_their_tokens() {
             let log = called.command.as_ref().map_or_else(|| agent.log(), |command| command.process.log());
             wait::check(log.contains("a caller is refused") && log.contains("Default behavior"), || log)
         });
-        let intention = mesh::intend(&server, ROOT, &caller.name, "allow", &called.name).unwrap();
+        let intention = mesh::intend(server, ROOT, &caller.name, "allow", &called.name).unwrap();
         let open = caller.reaches(&called.name).unwrap();
-        mesh::ask(&server, "DELETE", &intention, ROOT, &json!({})).unwrap();
+        cluster.request("DELETE", &intention, "").unwrap();
         mesh::ends(&open).unwrap();
     }
 
     // The agent does not lend its own rights to a proxy, and takes a new token without a restart.
-    mesh::intend(&server, ROOT, "b", "allow", "a").unwrap();
+    mesh::intend(server, ROOT, "b", "allow", "a").unwrap();
     services[1].reaches("a").unwrap();
-    mesh::ask(&server, "DELETE", &format!("/v1/acl/token/{}", text(&tokens[0], "AccessorID")), ROOT, &json!({}))
-        .unwrap();
+    cluster.request("DELETE", &format!("/v1/acl/token/{}", text(&tokens[0], "AccessorID")), "").unwrap();
     until("the end of its rights", || wait::check(services[1].call("a").is_err(), || "it is called".to_owned()));
     let again = token("a");
-    mesh::ask(&server, "PUT", "/v1/agent/service/register", text(&again, "SecretID"), &services[0].registration)
+    mesh::ask(server, "PUT", "/v1/agent/service/register", text(&again, "SecretID"), &services[0].registration)
         .unwrap();
     services[1].reaches("a").unwrap();
     assert!(!server.log().contains(text(&tokens[0], "SecretID")));
 
     // A proxy that may only read any more stops calling, although its certificate is still valid.
-    mesh::intend(&server, ROOT, "a", "allow", "b").unwrap();
+    mesh::intend(server, ROOT, "a", "allow", "b").unwrap();
     services[0].reaches("b").unwrap();
     let other = json!({"ServiceIdentities": [{"ServiceName": "other"}]});
-    mesh::ask(&server, "PUT", &format!("/v1/acl/token/{}", text(&again, "AccessorID")), ROOT, &other).unwrap();
+    cluster.put(&format!("/v1/acl/token/{}", text(&again, "AccessorID")), &other).unwrap();
     until("the end of its calls", || wait::check(services[0].call("b").is_err(), || "it calls".to_owned()));
 }
 
@@ -262,8 +248,10 @@ fn no_call_fails_while_the_root_is_replaced() {
     let calls = agent_tests::repetitions(30, 1000) as usize;
     mesh::allow_many_connections().unwrap();
     let settings = json!({"connect": {"test_ca_leaf_root_change_spread": "1s"}});
-    let [server, lictor, consul] = cluster([Lictor, Lictor, Consul], &[0], &settings, Own::default);
-    let all = [("a", &server, Proxy::Agent), ("b", &lictor, OURS), ("c", &consul, CONSULS)];
+    let builder = meshed().client(Lictor).client(Consul).settings(settings).server_settings(own_proxies());
+    let cluster = builder.start().unwrap();
+    let (server, lictor, consul) = (cluster.server(), &cluster.clients[0], &cluster.clients[1]);
+    let all = [("a", server, Proxy::Agent), ("b", lictor, OURS), ("c", consul, CONSULS)];
     let names = all.map(|(name, ..)| name);
     let services = all.map(|(name, agent, proxy)| start(agent, proxy, name, &names));
     let call = |number: usize| (&services[number % 3], names[(number + 1) % 3]);
@@ -285,7 +273,7 @@ fn no_call_fails_while_the_root_is_replaced() {
 
     let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
     let config = json!({"Provider": "consul", "Config": {"PrivateKey": key, "ActivationDelay": "2s"}});
-    mesh::ask(&server, "PUT", "/v1/connect/ca/configuration", "", &config).unwrap();
+    mesh::ask(server, "PUT", "/v1/connect/ca/configuration", "", &config).unwrap();
     // The pauses between looks spread the calls over the rotation.
     until("new leaves", || {
         more(3 + calls / 100);
@@ -299,16 +287,17 @@ fn no_call_fails_while_the_root_is_replaced() {
 
 #[test]
 fn the_first_call_after_the_clock_has_jumped_succeeds() {
-    let own = || Own { clock: Some(Clock::new().unwrap()), ..Own::default() };
-    let [server, lictor, proxying] = cluster([Lictor; 3], &[2], &json!({}), own);
+    let mut cluster = meshed().clients(1).clocks().start().unwrap();
+    cluster.add_client(Lictor, &own_proxies()).unwrap();
+    let (lictor, proxying) = (&cluster.clients[0], &cluster.clients[1]);
     let clock = Clock::new().unwrap();
     let plan = Plan { name: "web", upstreams: &["db"], clock: Some(&clock), ..Plan::default() };
-    let (web, db) = (Service::start(&lictor, OURS, plan).unwrap(), start(&proxying, Proxy::Agent, "db", &["web"]));
+    let (web, db) = (Service::start(lictor, OURS, plan).unwrap(), start(proxying, Proxy::Agent, "db", &["web"]));
     let open = [web.reaches("db").unwrap(), db.reaches("web").unwrap()];
     // A leaf lives for three days. After the second jump, it is not valid yet.
     for days in [4, 1] {
         let ahead = Duration::from_secs(days * 24 * 3600).as_millis() as i64;
-        [&server, &lictor, &proxying].into_iter().try_for_each(|agent| agent.set_clock(ahead)).unwrap();
+        cluster.agents().try_for_each(|agent| agent.set_clock(ahead)).unwrap();
         clock.set(ahead).unwrap();
         web.call("db").unwrap();
         db.call("web").unwrap();
@@ -347,7 +336,7 @@ fn a_denial_after_a_restore_on_new_servers_closes_open_connections() {
 
 #[test]
 fn a_transfer_looks_broken_if_a_proxy_is_killed() {
-    let [agent] = cluster([Lictor], &[], &json!({}), Own::default);
+    let agent = meshed().start_server().unwrap();
     let listener = TcpListener::bind((agent.gossip().ip(), 0)).unwrap();
     let plan = Plan { name: "db", address: listener.local_addr().ok(), ..Plan::default() };
     let (web, mut db) = (start(&agent, OURS, "web", &["db"]), Service::start(&agent, OURS, plan).unwrap());
@@ -404,7 +393,8 @@ fn a_root_outlives_a_wrong_clock() {
 #[test]
 fn traefik_reaches_a_service_with_http_1() {
     let programs = clients::get("traefik").unwrap();
-    let ([agent], folder) = (cluster([Lictor], &[], &json!({}), Own::default), tempfile::tempdir().unwrap());
+    let agent = meshed().start_server().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let api = agent.http.address();
     let rule = "traefik.http.routers.leader.rule=Path(`/v1/status/leader`)";
     let tags = ["traefik.enable=true", "traefik.consulcatalog.connect=true", rule];

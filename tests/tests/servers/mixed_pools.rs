@@ -2,7 +2,7 @@
 
 use agent_tests::scenario::{
     mixed::{Crowd, Pool},
-    mixed_consul::Cluster,
+    mixed_consul::MixedCluster,
     rejoin,
 };
 
@@ -26,7 +26,7 @@ fn all_kinds_in_a_serf_pool() {
 /// These run one after the other in one test, so that they share the cluster.
 #[test]
 fn all_kinds_in_a_consul_cluster() {
-    let mut cluster = Cluster::start().unwrap();
+    let mut cluster = MixedCluster::start().unwrap();
     cluster.lists_are_one().unwrap();
     cluster.all_hear_all().unwrap();
     cluster.rotates_keys().unwrap();

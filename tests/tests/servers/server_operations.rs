@@ -7,49 +7,49 @@ use agent_tests::{
 
 #[test]
 fn a_leader_that_stops_hands_over() {
-    servers::leader_stops(Program::Lictor).unwrap();
+    servers::leader_stops().unwrap();
 }
 
 #[test]
 #[ignore = "long"]
 fn a_server_leaves_in_time_after_its_only_peer_has_failed() {
-    servers::last_server_leaves(Program::Lictor).unwrap();
+    servers::last_server_leaves().unwrap();
 }
 
 #[test]
 #[ignore = "long"]
 fn a_leave_that_costs_the_majority_names_the_remedy() {
-    servers::leave_costs_the_majority(Program::Lictor).unwrap();
+    servers::leave_costs_the_majority().unwrap();
 }
 
 #[test]
 fn an_interrupted_leave_is_reported_as_failed() {
-    servers::leave_is_interrupted(Program::Lictor).unwrap();
+    servers::leave_is_interrupted().unwrap();
 }
 
 #[test]
 fn a_server_without_free_descriptors_says_so_once() {
-    servers::descriptors_run_out(Program::Lictor).unwrap();
+    servers::descriptors_run_out().unwrap();
 }
 
 #[test]
 fn servers_of_different_clusters_are_named() {
-    servers::clusters_stay_apart(Program::Lictor).unwrap();
+    servers::clusters_stay_apart().unwrap();
 }
 
 #[test]
 fn failed_servers_have_successors() {
-    servers::failed_servers_are_succeeded(Program::Lictor).unwrap();
+    servers::failed_servers_are_succeeded().unwrap();
 }
 
 #[test]
 fn a_server_that_becomes_a_client_loses_its_vote() {
-    servers::server_becomes_client(Program::Lictor).unwrap();
+    servers::server_becomes_client().unwrap();
 }
 
 #[test]
 fn a_client_that_moves_from_consul_keeps_its_registrations() {
-    servers::client_moves_from_consul(Program::Lictor).unwrap();
+    servers::client_moves_from_consul().unwrap();
 }
 
 #[test]

@@ -1,0 +1,100 @@
+//! Steps and checks that several scenarios have. Requests have the management token of the agent's cluster.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use serde_json::Value;
+
+use crate::{
+    Result,
+    cli::{Args, Cli, has},
+    cluster::{Agent, SETTLE_TIMEOUT},
+    dns::{self, Record, RecordType},
+    http::{Answer, list},
+    process::Process,
+    subject::Program,
+    wait,
+};
+
+/// A second gossip key, 32 bytes in base64.
+pub const NEW_KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
+
+/// Checks the answer of `agent` to `GET path`.
+pub fn answers(agent: &Agent, path: &str, is_right: impl Fn(&Value) -> bool) -> Result<()> {
+    let answer = agent.api().get(path)?;
+    wait::check(is_right(&answer), || format!("{} answers {path} with {answer}", agent.name))
+}
+
+/// Waits until `agent` [`answers`] as it should.
+pub fn wait_for_answer(agent: &Agent, path: &str, is_right: impl Fn(&Value) -> bool) -> Result<()> {
+    wait::until("the right answer", SETTLE_TIMEOUT, || answers(agent, path, &is_right))
+}
+
+/// Waits until the list at `path` has exactly `count` rows.
+pub fn wait_for_rows(agent: &Agent, path: &str, count: usize) -> Result<()> {
+    wait::until(&format!("{count} rows"), SETTLE_TIMEOUT, || answers(agent, path, |rows| list(rows).len() == count))
+}
+
+/// Waits until the DNS answer of `agent` has `record`. Answers of followers may be a moment behind.
+pub fn wait_for_record(agent: &Agent, question: &str, record: &Record) -> Result<()> {
+    let kind = if matches!(record, Record::A(_)) { RecordType::A } else { RecordType::Srv };
+    wait::until("the answer over DNS", SETTLE_TIMEOUT, || {
+        let answer = dns::ask(agent.dns(), question, kind)?;
+        wait::check(answer.records.contains(record), || format!("{} answers {question} with {answer:?}", agent.name))
+    })
+}
+
+/// Checks the status of an answer.
+pub fn has_status(answer: Answer, status: u16) -> Result<()> {
+    wait::check(answer.status == status, || format!("the status is not {status}: {answer:?}"))
+}
+
+/// Counts the servers that have a vote in an answer of `/v1/operator/raft/configuration`.
+pub fn voters(raft: &Value) -> usize {
+    list(&raft["Servers"]).iter().filter(|server| server["Voter"] == true).count()
+}
+
+/// Stops an agent with SIGTERM, starts it again, and waits until it knows a leader.
+pub fn stop_and_start(agent: &mut Agent) -> Result<()> {
+    agent.terminate()?;
+    agent.restart()?;
+    agent.ready()
+}
+
+/// Kills an agent, starts it again, and waits until it knows a leader.
+pub fn kill_and_start(agent: &mut Agent) -> Result<()> {
+    agent.kill()?;
+    agent.restart()?;
+    agent.ready()
+}
+
+/// The address of an agent, as DNS has it.
+pub fn ipv4(agent: &Agent) -> Ipv4Addr {
+    let IpAddr::V4(address) = agent.address() else { unreachable!("loopback networks are 127.0.0.0/8") };
+    address
+}
+
+/// Returns the program that is not `kind`.
+pub fn other_than(kind: Program) -> Program {
+    if kind == Program::Consul { Program::Lictor } else { Program::Consul }
+}
+
+/// Runs a command of `kind` against `agent`. It must succeed. Returns its output without warnings.
+pub fn printed(kind: Program, agent: &Agent, args: &(impl Args + ?Sized)) -> Result<String> {
+    Ok(agent.cli().with_program(kind)?.outcome(args)?.success()?.out)
+}
+
+/// Runs a command once. It must succeed, and its output must have all `parts`.
+pub fn says(cli: &Cli, args: &(impl Args + ?Sized), parts: &[&str]) -> Result<()> {
+    let check = || {
+        let out = cli.outcome(args)?.success()?.out;
+        parts.iter().try_for_each(|part| has(&out, part))
+    };
+    check().map_err(|error| format!("{:?}: {error}", args.words()).into())
+}
+
+/// Starts a command, which runs until it ends or is dropped. Its output is in the file `name` of its directory.
+pub fn spawn(cli: &Cli, name: &str, args: &(impl Args + ?Sized)) -> Result<Process> {
+    let command = cli.command(args);
+    let log = command.get_current_dir().ok_or("a command has no directory")?.join(name);
+    Process::start(name, command, &log)
+}
