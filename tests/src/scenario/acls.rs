@@ -22,8 +22,8 @@ use crate::{
 /// also be compiling.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Reads a key again and again, with `token` once there is one. Each time it tries all agents, and one answer is enough.
-/// It fails if nobody answers for [`RESTART_TIMEOUT`].
+/// Reads a key again and again, with `token` once there is one. Each time it tries all agents, and one answer is
+/// enough. It fails if nobody answers for [`RESTART_TIMEOUT`].
 fn keep_reading(cluster: &Cluster, token: Arc<OnceLock<String>>) -> Load {
     let agents: Vec<Client> = cluster.agents().map(|agent| agent.http.clone()).collect();
     let mut last_answer = Instant::now();

@@ -56,8 +56,8 @@ fn is_unlocked(keys: &Value) -> bool {
     list(keys).iter().all(|row| text(row, "Session").is_empty())
 }
 
-/// Uses the client's commands for the cluster, keys, snapshots, locks, events and configuration entries, and changes the
-/// health of a service.
+/// Uses the client's commands for the cluster, keys, snapshots, locks, events and configuration entries, and changes
+/// the health of a service.
 fn everything(cluster: &Cluster, when: &str) -> Result<()> {
     let client = &cluster.clients[0];
     let cli = &client.cli();

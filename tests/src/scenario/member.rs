@@ -105,8 +105,8 @@ impl Member {
         Ok(Member { name, subject, host, network, key, runs })
     }
 
-    /// Starts it again after [`Member::kill`]. Lictor keeps its data directory, but the other programs start without any
-    /// state.
+    /// Starts it again after [`Member::kill`]. Lictor keeps its data directory, but the other programs start without
+    /// any state.
     pub fn restart(&mut self) -> Result<()> {
         match &mut self.runs {
             Runs::Lictor(agent) => agent.restart()?,

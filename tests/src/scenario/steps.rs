@@ -1,14 +1,19 @@
-//! Steps and checks that several scenarios have. Requests have the management token of the agent's cluster.
+//! Steps and checks of scenarios. Requests have the management token of the agent's cluster.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::{
+    io::{Read as _, Write as _},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream},
+};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
     Result,
+    channel::{is_complete, pack},
     cli::{Args, Cli, has},
     cluster::{Agent, SETTLE_TIMEOUT},
     dns::{self, Record, RecordType},
+    hostile::message,
     http::{Answer, list},
     process::Process,
     subject::Program,
@@ -51,6 +56,26 @@ pub fn has_status(answer: Answer, status: u16) -> Result<()> {
 /// Counts the servers that have a vote in an answer of `/v1/operator/raft/configuration`.
 pub fn voters(raft: &Value) -> usize {
     list(&raft["Servers"]).iter().filter(|server| server["Voter"] == true).count()
+}
+
+/// Asks a server whether it is leaving, as the other servers do.
+pub fn confirms_leave(rpc: SocketAddr) -> Result<bool> {
+    /// The first byte of a connection for plain calls.
+    const PLAIN_RPC: u8 = 0;
+    /// The field `Leaves` with the value true, in MessagePack.
+    const LEAVES: &[u8] = b"\xa6Leaves\xc3";
+    let mut stream = TcpStream::connect(rpc)?;
+    stream.set_read_timeout(Some(SETTLE_TIMEOUT))?;
+    stream.write_all(&[PLAIN_RPC])?;
+    for part in [json!({"ServiceMethod": "Status.Member", "Seq": 1}), json!({})] {
+        stream.write_all(&message(|w| pack(w, &part)))?;
+    }
+    let (mut reply, mut byte) = (Vec::new(), [0]);
+    while !is_complete(&reply) {
+        stream.read_exact(&mut byte)?;
+        reply.extend(byte);
+    }
+    Ok(reply.windows(LEAVES.len()).any(|field| field == LEAVES))
 }
 
 /// Stops an agent with SIGTERM, starts it again, and waits until it knows a leader.
