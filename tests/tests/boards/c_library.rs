@@ -262,7 +262,6 @@ fn a_device_updates_its_uptime_and_notices_that_its_token_is_deleted() -> Result
 }
 
 #[test]
-#[ignore = "the quick run has no time for a third cluster"]
 fn a_device_runs_the_checks_of_its_page_and_survives_junk() -> Result<()> {
     with_trial(|cluster, launch, address| {
         let listener = TcpListener::bind("127.0.0.1:0")?;

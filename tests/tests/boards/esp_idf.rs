@@ -153,13 +153,11 @@ fn the_project_joins_and_obeys() -> Result<()> {
 }
 
 #[test]
-#[ignore = "the quick run has no time for a second cluster"]
 fn the_project_joins_and_obeys_as_a_remote_board() -> Result<()> {
     joins_and_obeys(&["-remote"])
 }
 
 #[test]
-#[ignore = "it restarts the board five times"]
 fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()> {
     let cluster = Cluster::secure().start()?;
     let thermo = Thermo::on_next_host(&cluster);
@@ -186,7 +184,6 @@ fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()
 }
 
 #[test]
-#[ignore = "the quick run has no time for a second cluster"]
 fn a_board_joins_after_a_refused_country_and_a_port_in_use() -> Result<()> {
     let cluster = Cluster::secure().start()?;
     let thermo = Thermo::on_next_host(&cluster);

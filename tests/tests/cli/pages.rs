@@ -31,8 +31,6 @@ const PARTS_AT_ONCE: usize = 4;
 const SECURE_LIMIT: Duration = Duration::from_secs(30);
 /// The most commands that it may take, on all machines together.
 const SECURE_COMMANDS: usize = 10;
-/// The headings of the reference that only `--long` follows. The module `acls` and the guide to backups test the same in CI.
-const LONG: [&str; 2] = ["ACLs for a running cluster", "Backups"];
 /// The tests `tutorial`, `first_year` and `c_archive` follow these pages.
 const FOLLOWED_ELSEWHERE: [&str; 7] =
     ["tutorial", "status", "history", "board-commands", "grow", "single-server", "c-library"];
@@ -49,8 +47,7 @@ fn the_pages_work_as_printed() {
         println!("{} {}: {:.1} s", part.page, part.heading, time.as_secs_f32());
         Ok(())
     };
-    let is_long = agent_tests::is_long();
-    let waiting = Mutex::new(all.iter().skip(1).filter(|part| is_long || !LONG.contains(&part.heading)));
+    let waiting = Mutex::new(all.iter().skip(1));
     let next = || waiting.lock().unwrap().next();
     let work_off = || Vec::from_iter(iter::from_fn(next).filter_map(|part| Some(follow(part).err()?.to_string())));
     let wrong: Vec<String> = thread::scope(|scope| {

@@ -120,7 +120,6 @@ fn a_page_is_not_live_for_ever_if_its_agent_is_silent() -> Result<()> {
 }
 
 #[test]
-#[ignore = "it takes half a minute or more"]
 fn too_many_connections_are_named() -> Result<()> {
     const MOST: usize = 12;
     let mut agent = with_ui().settings(json!({"limits": {"http_max_conns_per_client": MOST}})).start_server()?;

@@ -307,7 +307,6 @@ fn the_first_call_after_the_clock_has_jumped_succeeds() {
 
 /// `LICTOR_SEEDS` replays the plan of an earlier run.
 #[test]
-#[ignore = "it takes half a minute or more"]
 fn no_random_fault_of_the_servers_lets_a_denied_caller_through() {
     let seed = agent_tests::seeds::one(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs());
     let rounds = mesh_denials::plan(seed, agent_tests::repetitions(2, 30));
@@ -319,7 +318,6 @@ fn denied_during(fault: Fault) {
 }
 
 #[test]
-#[ignore = "it takes half a minute or more"]
 fn a_server_that_lags_takes_no_denial_back() {
     denied_during(Fault::Lag(2));
 }

@@ -87,7 +87,7 @@ pub const MODULES: &[Module] = &[
     // Building their firmware takes minutes.
     Module { name: "esp32", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
-    module("esp_idf", Boards, 25),
+    module("esp_idf", Boards, 50),
     // It downloads ESPHome, and compiles it.
     Module { name: "esphome", area: Boards, seconds: 430, alone: false, long: true },
     module("flash_settings", Boards, 5),
@@ -127,7 +127,7 @@ pub const MODULES: &[Module] = &[
     module("dial", Peers, 10),
     module("lookups", Peers, 30),
     module("mdns", Peers, 10),
-    module("mesh_proxy", Peers, 50),
+    module("mesh_proxy", Peers, 100),
     module("metrics", Cli, 45),
     // On a slow machine, its pools need more than their share of the processors, and boards then miss their probes.
     Module { name: "mixed_pools", area: Servers, seconds: 130, alone: true, long: true },
@@ -209,7 +209,7 @@ pub const MODULES: &[Module] = &[
     module("ui_overview", Cli, 45),
     module("ui_pages", Cli, 50),
     module("ui_problems", Cli, 45),
-    module("ui_states", Cli, 35),
+    module("ui_states", Cli, 55),
     module("walkthrough", Cli, 20),
     // It builds the program for Windows.
     Module { name: "windows", area: Boards, seconds: 1200, alone: false, long: true },
@@ -256,8 +256,8 @@ impl Module {
                 Some(600)
             }
             "alerts" | "c_library" | "mesh_proxy" | "qemu_hostile" | "sim_churn" => Some(300),
-            "esp_idf" | "interop_wan" | "lookups" | "pages" | "qemu_control" | "server_kill" | "server_operations"
-            | "systemd_unit" | "ui_states" => Some(100),
+            "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations" | "systemd_unit"
+            | "ui_states" => Some(100),
             "qemu_boot" | "ui_access" | "ui_acls" | "ui_history" | "ui_overview" => Some(60),
             _ => None,
         }
