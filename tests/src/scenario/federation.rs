@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{
     keys::keyring,
-    steps::{NEW_KEY, answers, has_status, ipv4, other_than, printed, wait_for_answer, wait_for_record, wait_for_rows},
+    steps::{NEW_KEY, answers, has_status, other_than, printed, wait_for_answer, wait_for_record, wait_for_rows},
 };
 use crate::{
     Result,
@@ -198,7 +198,7 @@ fn services(asker: &Site, owner: &Site) -> Result<()> {
         for question in [format!("{name}.service.{there}.consul"), format!("_{name}._v1.service.{there}.consul")] {
             wait_for_record(agent, &question, &Record::Srv(8080, target.clone()))?;
         }
-        wait_for_record(agent, &target, &Record::A(ipv4(owner.client())))?;
+        wait_for_record(agent, &target, &Record::A(owner.client().ipv4()))?;
         for question in [format!("{name}.service.consul"), format!("{name}.service.nowhere.consul")] {
             let answer = dns::ask(agent.dns(), &question, dns::RecordType::Srv)?;
             wait::check(answer.code == NXDOMAIN, || format!("{} answers {question} with {answer:?}", agent.name))?;

@@ -4,7 +4,7 @@ use std::{net::TcpListener, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::steps::{answers, ipv4, wait_for_rows};
+use super::steps::{answers, wait_for_rows};
 use crate::{
     Result,
     cli::has,
@@ -81,7 +81,7 @@ pub fn services_follow(kind: Program) -> Result<()> {
     node.wait_for_check("temperature", "passing")?;
     let temperature = node.check("temperature")?;
     wait::check(temperature["Output"] == "21 C", || format!("the catalog has {temperature}"))?;
-    cluster.server().wait_for_dns("thermo.service.consul", &[ipv4(&subject)])?;
+    cluster.server().wait_for_dns("thermo.service.consul", &[subject.ipv4()])?;
     subject.http.put("/v1/agent/check/warn/temperature", "")?;
     node.wait_for_check("temperature", "warning")?;
     subject.http.put("/v1/agent/check/fail/temperature", "")?;

@@ -28,5 +28,3 @@ pub mod sidecars;
 pub mod snapshot;
 pub mod steps;
 pub mod tls;
-
-pub use crate::cluster::{KEY, KEY_BYTES};

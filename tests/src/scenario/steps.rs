@@ -2,7 +2,7 @@
 
 use std::{
     io::{Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream},
+    net::{SocketAddr, TcpStream},
 };
 
 use serde_json::{Value, json};
@@ -90,12 +90,6 @@ pub fn kill_and_start(agent: &mut Agent) -> Result<()> {
     agent.kill()?;
     agent.restart()?;
     agent.ready()
-}
-
-/// The address of an agent, as DNS has it.
-pub fn ipv4(agent: &Agent) -> Ipv4Addr {
-    let IpAddr::V4(address) = agent.address() else { unreachable!("loopback networks are 127.0.0.0/8") };
-    address
 }
 
 /// Returns the program that is not `kind`.
