@@ -50,7 +50,7 @@ pub struct Builder<'a> {
     release: Option<PathBuf>,
     /// The program of each client, unless it is that of the servers.
     clients: Vec<Option<Program>>,
-    settings_of: Option<SettingsOf<'a>>,
+    settings_of: Vec<SettingsOf<'a>>,
     flags: Vec<String>,
     network: Option<Network>,
     alerts_after: Option<&'a str>,
@@ -124,9 +124,9 @@ impl<'a> Builder<'a> {
         self
     }
 
-    /// Like [`Builder::settings`], for settings that depend on an agent's host or its addresses.
+    /// Adds settings that depend on an agent's host or its addresses. Agents that the test adds later do not get them.
     pub fn settings_of(mut self, settings: impl Fn(Network, u8) -> Value + 'a) -> Self {
-        self.settings_of = Some(Box::new(settings));
+        self.settings_of.push(Box::new(settings));
         self
     }
 
@@ -228,7 +228,11 @@ impl<'a> Builder<'a> {
             kind,
             plan,
         };
-        let settings_of = |host| self.settings_of.as_ref().map_or(Value::Null, |settings| settings(network, host));
+        let settings_of = |host| {
+            let mut all = Value::Null;
+            self.settings_of.iter().for_each(|settings| merge(&mut all, &settings(network, host)));
+            all
+        };
         let count = cluster.plan.servers;
         cluster.seeds =
             (1..=count).map(|host| format!("{}:{}", cluster.advertised(host), network.ports.serf_lan)).collect();
@@ -238,7 +242,7 @@ impl<'a> Builder<'a> {
             Origin::Setup => cluster.run_setup()?,
         }
         for host in 1..=count {
-            let server = cluster.start_agent(kind, Role::Server(count), &settings_of(host))?;
+            let server = cluster.launch(cluster.next_host(), kind, Role::Server(count), &settings_of(host))?;
             cluster.servers.push(server);
         }
         cluster.ready()?;
@@ -268,7 +272,17 @@ impl<'a> Builder<'a> {
     fn check(&self) -> Result<()> {
         let origin = self.plan.origin;
         let has_create_options = !self.flags.is_empty() || self.stops_before_acls || self.plan.address.is_some();
-        let why = if has_create_options && origin != Origin::ClusterCreate {
+        let settings = &self.plan.settings;
+        let has_plain_secrets = settings["encrypt"] == KEY || settings["acl"]["tokens"]["master"] == ROOT;
+        let why = if self.plan.servers == 0 {
+            "a cluster needs a server: start an agent without one with `Agent::start`"
+        } else if has_plain_secrets && origin != Origin::Test {
+            "`encrypted` and `acls` are for a plain cluster: the others make their own secrets"
+        } else if self.stops_before_acls && !self.clients.is_empty() {
+            "the clients of a secure cluster need `acl enable`: add them after it"
+        } else if self.plan.address.is_some() && (self.is_cuttable || self.plan.servers != 1) {
+            "`address` is for a single server that is not cuttable"
+        } else if has_create_options && origin != Origin::ClusterCreate {
             "only a secure cluster runs `cluster create`"
         } else if origin == Origin::Setup && self.plan.servers != 1 {
             "`lictor setup` makes one server"
@@ -315,9 +329,16 @@ mod tests {
 
     #[test]
     fn an_option_without_effect_is_refused() {
-        for builder in
-            [Cluster::plain().flags(&["-x"]), Cluster::set_up().servers(3), Cluster::plain().router().cuttable()]
-        {
+        for builder in [
+            Cluster::plain().servers(0),
+            Cluster::plain().flags(&["-x"]),
+            Cluster::plain().router().cuttable(),
+            Cluster::set_up().servers(3),
+            Cluster::secure().acls(),
+            Cluster::secure().before_acl_enable().clients(1),
+            Cluster::secure().address(Ipv4Addr::LOCALHOST).cuttable(),
+            Cluster::secure().address(Ipv4Addr::LOCALHOST).servers(3),
+        ] {
             assert!(builder.check().is_err());
         }
     }

@@ -113,8 +113,9 @@ impl Cluster {
         self.join_client(kind, &[], settings)
     }
 
-    /// Starts an agent on the next host, with more `settings` than the cluster's. The caller owns it, and waits for it.
+    /// Starts an agent on the next host of a plain cluster, with more `settings`. The caller owns it, and waits for it.
     pub fn start_agent(&self, kind: Program, role: Role, settings: &Value) -> Result<Agent> {
+        wait::check(self.plan.origin == Origin::Test, || "a secure cluster only grows by `add_client`".to_owned())?;
         self.launch(self.next_host(), kind, role, settings)
     }
 
@@ -271,6 +272,7 @@ impl Cluster {
     fn join_client(&mut self, kind: Program, flags: &[String], settings: &Value) -> Result<&mut Agent> {
         let host = self.next_host();
         if self.plan.origin != Origin::Test {
+            wait::check(!self.token.is_empty(), || "call `enable_acls` before you add a client".to_owned())?;
             self.run_cluster_create(&[host], flags)?;
             self.run("acl enable")?;
         }
