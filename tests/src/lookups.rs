@@ -24,7 +24,7 @@ use crate::{
     hosts::{Host, Switch},
     http::text,
     process::Process,
-    wait,
+    seeds, wait,
 };
 
 /// Results take seconds. The limit is higher, because the machine may also be compiling.
@@ -238,7 +238,7 @@ impl Subject<'_> {
             \x01a\0\0\x1c\0\x01\0\0\0\0\0\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\
             \0\0\x06\0\x01\0\0\0\0\0\x18\xc0\x0c\xc0\x0c\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"
             .to_vec()];
-        let mut rng = Rng::from_seed(&[1; 32]);
+        let mut rng = Rng::from_seed(&[seeds::one(1); 32]);
         let mut query = [0; 512];
         for _ in 0..crate::repetitions(600, 18_000) {
             let (len, client) = server.recv_from(&mut query)?;

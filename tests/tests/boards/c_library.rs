@@ -19,7 +19,7 @@ use agent_tests::{
     http::{list, text},
     ports::Network,
     process::Process,
-    wait, xtask,
+    seeds, wait, xtask,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
@@ -282,7 +282,7 @@ fn a_device_runs_the_checks_of_its_page_and_survives_junk() -> Result<()> {
         wait::check(meta["room"] == "Küche" && meta["board"].is_string(), || meta.to_string())?;
         node(cluster).wait_for_output("probe", "no lictor_check with this ID")?;
 
-        let (mut rng, sender) = (Rng::from_seed(&[65; 32]), UdpSocket::bind("127.0.0.1:0")?);
+        let (mut rng, sender) = (Rng::from_seed(&[seeds::one(65); 32]), UdpSocket::bind("127.0.0.1:0")?);
         for round in 0..300 {
             let junk: Vec<u8> = (0..rng.below(3000)).map(|_| rng.next_u32() as u8).collect();
             sender.send_to(&junk, (address, [8301, 8600][round % 2]))?;

@@ -15,7 +15,7 @@ use agent_tests::{
     hostile::{spoil, vectors},
     ports,
     qemu::{BOOT_TIMEOUT, Board, Forward, LM3S6965EVB, Network, page},
-    wait,
+    seeds, wait,
 };
 
 const BOARD: &str = "board-alone";
@@ -64,7 +64,7 @@ impl Alone {
 
 fn throw(board: &Alone, door: SocketAddr, from: &[Vec<u8>], count: usize) -> Result<()> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let mut rng = Rng::from_seed(&[9; 32]);
+    let mut rng = Rng::from_seed(&[seeds::one(9); 32]);
     for _ in 0..count.div_ceil(BURST) {
         for _ in 0..BURST {
             socket.send_to(&spoil(from, &mut rng), door)?;
@@ -108,7 +108,7 @@ fn hostile_datagrams_and_questions_are_survived() {
 #[test]
 fn hostile_streams_are_survived() {
     let board = Alone::boot().unwrap();
-    let (vectors, mut rng) = (vectors("tcp").unwrap(), Rng::from_seed(&[4; 32]));
+    let (vectors, mut rng) = (vectors("tcp").unwrap(), Rng::from_seed(&[seeds::one(4); 32]));
     for _ in 0..200 {
         // The board may also refuse or reset the connection.
         if let Ok(mut stream) = TcpStream::connect_timeout(&board.gossip(), BOOT_TIMEOUT) {

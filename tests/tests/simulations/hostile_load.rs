@@ -12,7 +12,7 @@ use agent_tests::{
     hostile::{Attacker, Report, Siege, Victim},
     http::list,
     qemu::LM3S6965EVB,
-    repetitions,
+    repetitions, seeds,
     subject::Program,
     wait,
 };
@@ -61,7 +61,8 @@ fn a_million_hostile_messages_harm_nobody() -> Result<()> {
     // The host of the attackers, which no agent shares. Invented members have random ports on the agents' addresses. If one had
     // the address of an innocent socket, it would be correct to send gossip there.
     let attacker = cluster.network.address(cluster.next_host());
-    let attacks = Vec::from_iter((1..).zip(&victims));
+    let first_seed: u8 = seeds::one(1);
+    let attacks = Vec::from_iter((0..).map(|number| first_seed.wrapping_add(number)).zip(&victims));
     let reports = side_by_side(&attacks, attacks.len(), |&(seed, victim)| {
         let count = if victim.name == BOARD { for_board } else { for_agents };
         Ok((victim, Attacker::new(seed, attacker, DATACENTER)?.attack(victim, count)?))
