@@ -1,7 +1,8 @@
 //! What product code is, and which long tests must pass on a release's own product code.
 //!
 //! Product code is everything that gets into the program, the libraries, the firmware or the packages, or that builds
-//! them. A pass is recorded with its digest. Unlike a commit, that needs no history, and survives a rebase.
+//! them, except the documentation in packages. A pass is recorded with its digest. Unlike a commit, that needs no
+//! history, and survives a rebase.
 
 use std::{path::Path, process::Command};
 
