@@ -5,8 +5,8 @@
 //! load   work that goes on in a thread of its own
 //! ```
 //!
-//! A [`Workload`] that ticks and judges meets every fault of [`play`]. The tests `known_truth`, `sleeping_faults`, `site`,
-//! `server_linear` and `soak` each have one.
+//! A [`Workload`] that ticks and judges meets every fault of [`play`]. The tests `known_truth`, `sleeping_faults`, `site`
+//! and `server_linear` each have one. That of `soak` only ticks, because a restart would hide a leak.
 
 mod load;
 mod step;
@@ -15,6 +15,7 @@ use std::{
     collections::BTreeMap,
     fs, iter,
     panic::resume_unwind,
+    path,
     sync::{Mutex, PoisonError},
     thread,
     time::{Duration, Instant},
@@ -28,7 +29,9 @@ use crate::{
     Result,
     cluster::{Agent, Cluster},
     disk::Disk,
-    skip, wait,
+    skip,
+    subject::Program,
+    wait,
 };
 
 /// What the driver does. A server is its position in the cluster.
@@ -192,7 +195,7 @@ impl<W: Workload> Driver<'_, W> {
                 self.last(length)?;
                 self.bring_up(Agent::resume)
             }
-            Fault::CutOff | Fault::Mute => self.cut_off(),
+            Fault::CutOff | Fault::CutOffFromRaft | Fault::Mute => self.cut_off(),
             Fault::RollingRestart => self.restart_one_by_one(),
             Fault::Restore => self.server(leader).restore(snapshot.ok_or("no step has saved a snapshot")?),
             Fault::FullDisk => {
@@ -231,6 +234,7 @@ impl<W: Workload> Driver<'_, W> {
         let hosts: Vec<u8> = self.victims.iter().map(|at| cluster.servers[*at].host).collect();
         match self.step.fault {
             Fault::Mute => cluster.proxy().mute(&hosts),
+            Fault::CutOffFromRaft => cluster.proxy().part(&hosts),
             _ => cluster.cut(&hosts),
         }
         self.last(self.step.length)?;
@@ -287,10 +291,10 @@ fn stop(server: &mut Agent) -> Result<()> {
     server.terminate().map(drop)
 }
 
-/// "If the clock was ahead, and was corrected while the agent was stopped, delete the file". 0.3.0 does not have it.
+/// "If the clock was ahead, and was corrected while the agent was stopped, delete the file". An earlier release may lack it.
 fn forget_latest_time(server: &mut Agent) -> Result<()> {
     let file = server.data("latest-time");
-    if file.exists() {
+    if file.exists() || server.program == path::absolute(Program::Lictor.program()?)? {
         fs::remove_file(file)?;
     }
     Ok(())

@@ -20,6 +20,8 @@ pub enum Fault {
     Pause,
     /// They and all other nodes cannot reach each other.
     CutOff,
+    /// The same, but members still reach each other with gossip's TCP probes, so only Raft and RPC fail.
+    CutOffFromRaft,
     /// They receive everything, but nothing that they send arrives.
     Mute,
     /// The operator restarts one after the other.
@@ -51,11 +53,12 @@ impl Fault {
         Fault::WrongClockAndKill,
     ];
     /// The faults that can interrupt the leader, or the calls of agents.
-    pub const INTERRUPTIONS: [Fault; 10] = [
+    pub const INTERRUPTIONS: [Fault; 11] = [
         Fault::Kill,
         Fault::PowerCut,
         Fault::Pause,
         Fault::CutOff,
+        Fault::CutOffFromRaft,
         Fault::Mute,
         Fault::RollingRestart,
         Fault::Restore,

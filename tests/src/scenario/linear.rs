@@ -96,7 +96,8 @@ fn draw_step(rng: &mut Rng) -> Step {
         0 => Fault::None,
         1 | 2 => Fault::Kill,
         3..=5 => Fault::Pause,
-        6 | 7 => Fault::CutOff,
+        6 => Fault::CutOff,
+        7 => Fault::CutOffFromRaft,
         _ => Fault::Mute,
     };
     let victim = if rng.below(4) > 0 { 0 } else { rng.below(usize::from(SERVERS)) };

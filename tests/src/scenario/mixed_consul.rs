@@ -184,7 +184,9 @@ impl MixedCluster {
     /// Starts a new board as host `host`, which may have had another one.
     fn power_on(&mut self, host: u8) {
         let (name, forward) = (format!("board-{host}"), Forward::new(&self.cluster.network, host));
-        let settings = Settings { advertise: forward.advertise(), ..self.cluster.board_settings(&name) };
+        let mut settings = Settings { advertise: forward.advertise(), ..self.cluster.board_settings(&name) };
+        // The board must learn the other servers by gossip.
+        settings.seeds.truncate(1);
         drop(self.boards.remove(&name)); // the old board must free its ports first
         self.boards.insert(name.clone(), Board::start(host, qemu::Network::Forward(forward), &settings));
         self.expected.insert(name.clone(), "alive".into());

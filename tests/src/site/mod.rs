@@ -235,8 +235,12 @@ impl Workload for Site {
         self.take_steps()
     }
 
-    fn after(&mut self, _: &driver::Step) -> Result<()> {
-        self.take_next(|_| Ok(()))
+    /// The step of the repair begins before the driver waits for a leader, so that its limit includes the election.
+    fn note(&mut self, event: driver::Event<'_>) -> Result<()> {
+        match event {
+            driver::Event::Ends(..) => self.take_next(|_| Ok(())),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -22,7 +22,10 @@ const BOARD: &str = "board-cluster";
 #[test]
 fn hostile_bytes_and_a_dead_leader_leave_the_board_alone() -> Result<()> {
     let mut cluster = Cluster::plain().servers(3).start()?;
-    let board = cluster.add_board(&LM3S6965EVB, BOARD)?;
+    // The board must learn the other servers by gossip.
+    let mut settings = cluster.board_settings(BOARD);
+    settings.seeds.truncate(1);
+    let board = cluster.add_board_with_settings(&LM3S6965EVB, settings)?;
     cluster.node(BOARD).wait_for_status(Status::Alive)?;
     cluster.node(BOARD).wait_for_service("thermo")?;
     // The board may have registered itself before the leader did.

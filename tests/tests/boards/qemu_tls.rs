@@ -16,7 +16,7 @@ use agent_embedded::{credentials::Credentials, provision::Settings};
 use agent_tests::{
     Result,
     cli::{Cli, output},
-    cluster::{Cluster, KEY, KEY_BYTES, SETTLE_TIMEOUT, Status},
+    cluster::{Cluster, KEY, KEY_BYTES, ROOT, SETTLE_TIMEOUT, Status},
     dns,
     http::list,
     ports,
@@ -155,7 +155,8 @@ fn a_board_registers_where_everything_else_is_refused() -> Result<()> {
     let authority = Authority::new()?;
     let mut settings = authority.server_settings();
     settings["verify_server_hostname"] = true.into();
-    let cluster = Cluster::plain().encrypted().acls().settings(settings).start()?;
+    let current_name = json!({"acl": {"tokens": {"master": null, "initial_management": ROOT}}});
+    let cluster = Cluster::plain().encrypted().acls().settings(settings).server_settings(current_name).start()?;
     let rules = cluster.cli().outcome("device policy guarded")?.success()?.out;
     let token = cluster.create_token("board", &rules)?;
 

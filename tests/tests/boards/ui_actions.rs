@@ -272,7 +272,8 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
 
     // A token that cannot see the host must not take its name for free.
     let rules = r#"service_prefix "" { policy = "write" }"#;
-    let token = wait::until("the token", TIMEOUT, || site.cluster.create_token("services", rules))?;
+    wait::until("a write", TIMEOUT, || site.cluster.request("DELETE", "/v1/kv/none", ""))?;
+    let token = site.cluster.create_token("services", rules)?;
     site.open("watch")?;
     site.browser.log_in(&token)?;
     site.watch("nas", "127.0.0.1:1")?;
