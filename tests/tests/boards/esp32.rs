@@ -8,6 +8,7 @@ use agent_tests::{
     cli::{has, is_refused},
     cluster::{Cluster, Status},
     esp32::{self, Esp32, Model, Tools},
+    ether::Conditions,
     firmware,
     hardware::{
         self, Emulated,
@@ -70,7 +71,12 @@ fn follows_its_access_point_and_is_updated_despite_a_power_cut(model: Model) -> 
     has_logged(&board, "starts release 0 in slot 0, reset: power-on", 2)?;
     site.is_healthy_with(&[("release", "1"), ("reset", "software")])?;
 
-    // Its watched key arrives during a download.
+    // Its watched key arrives during a download. The board reads the key every 5 s, but a fast machine downloads in
+    // 3 s. Each chunk needs several round trips, so with this delay the download would take minutes on any machine.
+    let router = site.cluster.router();
+    let port = router.gateway.port();
+    let fast = router.switch.conditions(port);
+    router.switch.set(port, Conditions { delay: Duration::from_millis(100), ..fast });
     let seen = board.log.lines();
     let release = site.owner.sign(model.name, 2, elf.parent().unwrap())?;
     std::thread::scope(|scope| -> Result<()> {
@@ -82,6 +88,7 @@ fn follows_its_access_point_and_is_updated_despite_a_power_cut(model: Model) -> 
         site.cluster.manage(&["kv", "put", "thermo/message", "during"])?;
         board.log.wait_for_new(seen, "bytes: during", TIMEOUT);
         assert_eq!(board.log.count("trying release 2"), 0, "the key has only arrived after the download");
+        router.switch.set(port, fast);
         Ok(rollout.join().unwrap().map(drop)?)
     })?;
 
