@@ -40,7 +40,7 @@ Usage: cargo xtask firmware <action>
                    `--c`: the library for C, only for this machine, into a folder like its archive;
                    `--c-for PROCESSOR FOLDER`: the same for one processor of the archive, such as cortex-m0, into FOLDER;
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder
-  check            type-check the firmware of the boards that QEMU does not run
+  check            type-check the firmware of the boards that QEMU does not run, as CI does
   run [OPTIONS]    start one board under QEMU and show its log; `run --help` lists the options, `--board BOARD` is one
   size [--write]   the same as `cargo xtask size`
   packages         install what building and running need

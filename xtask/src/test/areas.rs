@@ -52,7 +52,7 @@ pub struct Module {
     pub seconds: u32,
     /// Whether it needs the processors for itself.
     pub alone: bool,
-    /// Whether only `--long` compiles and runs it.
+    /// Whether only `--long` runs it.
     pub long: bool,
 }
 

@@ -59,7 +59,7 @@ fn run_on_host(is_whole_run: bool) -> Result<()> {
         ends.push(quietly("lints", strictness::deny_warnings(lint.args(LONG))));
     }
     // With the flags of the tests, no crate is compiled again.
-    ends.push(quietly("examples in the docs", &mut all(&["test", "--doc", "--quiet"])));
+    ends.push(quietly("examples in the docs", all(&["test", "--doc", "--quiet"]).args(LONG)));
     ends.push(library_for_c("lints of the library for C", true));
     ends.push(deny::licences());
     ends.push(types());

@@ -3,7 +3,7 @@
 //! ```text
 //!             ┌─> packages, real peers ─> tests, helpers ─> lints, docs, … ─┐
 //! compilers ──┤                                                             ├─> tests ─> tests that need the ─> sizes
-//!             └─> firmware ─────────────────────────────────────────────────┘            processors alone
+//!             └─> firmware ─> type check of the real boards ────────────────┘            processors alone
 //! ```
 //!
 //! The tests start when all builds and lints have ended. That is a quick run; [`long`] has the runs at full length.
@@ -162,14 +162,18 @@ fn compile(plan: &Plan) -> (Option<Ready>, Result<()>) {
     let xtask = this_program();
     thread::scope(|scope| {
         // Boards have target folders of their own, and mostly use only one processor, for the linker.
-        let boards = scope.spawn(|| build_firmware(plan.firmware, &xtask?));
+        let boards = scope.spawn(|| {
+            let built = xtask.and_then(|xtask| build_firmware(plan.firmware, &xtask));
+            let checked = if plan.areas.contains(&Area::Lints) { firmware::check_untested(false) } else { Ok(()) };
+            (built, checked)
+        });
         let (ready, on_host) = match prepare_tests(plan) {
             Ok(ready) => (Some(ready), lints::run(&plan.areas)),
             Err(error) => (None, Err(error)),
         };
-        let built = boards.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let (built, checked) = boards.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         let ready = if built.is_ok() { ready } else { None };
-        (ready, shell::all_of(vec![on_host, built]))
+        (ready, shell::all_of(vec![on_host, built, checked]))
     })
 }
 

@@ -155,9 +155,11 @@ impl Plan {
     /// # Errors
     /// When something does not compile.
     pub fn build(&self) -> Result<Vec<Built>> {
-        // Both tiers run the same build, so that the second one compiles nothing again.
+        // Both tiers run the same build, so that the second one only compiles the cross-crate tests again.
         let areas = if self.crates == Crates::OfAreas { &self.areas[..] } else { &Area::ALL };
-        let mut programs = build::build(areas, &self.modules, false)?;
+        // Long modules do not run here. They are built to be linted, which costs far less than a run of `cargo clippy`.
+        let with_long_modules = build::includes_lints(&self.areas);
+        let mut programs = build::build(areas, &self.modules, with_long_modules)?;
         if self.crates == Crates::None {
             programs.retain(|built| built.module.is_some());
         }

@@ -34,7 +34,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "all_lints",
         area: Area::Lints,
-        about: "rustdoc, the lints of long tests and benchmarks, the real boards, their boot loader and templates",
+        about: "rustdoc, the lints of benchmarks and of the client for small machines, the boot loader and templates",
         seconds: 900,
         run: lints::run_all,
     },
