@@ -376,8 +376,11 @@ impl Entry {
     fn count(&mut self, time: Duration, now: UnixTime) -> Duration {
         let is_new = std::mem::take(&mut self.is_new);
         if std::mem::take(&mut self.is_just_dated) {
-            // The catalog says when it began, also if this leader was paused before it could look.
-            if now - time < self.alert.since && self.alert.since <= now && self.alert.catalog_check().is_some() {
+            // The catalog says when it began, also if this leader was paused before it could look. A change is dated
+            // before its commit, so its date may lie shortly before the last step, which only matters after a pause.
+            let was_paused = time > TOLERANCE;
+            let earliest = if was_paused { now - time - TOLERANCE } else { now - time };
+            if earliest < self.alert.since && self.alert.since <= now && self.alert.catalog_check().is_some() {
                 self.age = Some(Age::measured(now.since(self.alert.since)));
                 return self.age(now);
             }

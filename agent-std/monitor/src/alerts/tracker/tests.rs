@@ -130,6 +130,23 @@ fn a_new_leader_continues_and_reports_what_has_ended_during_the_election() {
 }
 
 #[test]
+fn a_new_leader_keeps_the_age_from_the_history_if_its_clock_is_behind_the_catalog() {
+    let failing = Alert { since: UnixTime(1_600_000), ..alert("a", true) };
+    let (mut waiting, now, lasted) = (Waiting::default(), StoredTime(1_000_000), Duration::from_secs(900));
+    waiting.observe(vec![failing.clone()], 1000, |_| Absence::Recovered);
+    let (time, outcome) = (now - lasted..now, Outcome::GoesOn);
+    let earlier = Earlier { alert: failing.clone(), time, lasted, status_lasted: lasted, outcome };
+    waiting.tracker.take_over(vec![earlier], &Timeline::default(), now, AFTER);
+    let mut messages = Vec::new();
+    for second in 1000..1200 {
+        waiting.observe(Vec::from_iter((second < 1100).then(|| failing.clone())), second, |_| Absence::Recovered);
+        messages.extend(waiting.advance(second));
+    }
+    let [(1000, Firing, _), (_, Resolved, ends)] = &messages[..] else { panic!("{messages:?}") };
+    assert_eq!(ends[0].lasted(), Some(999));
+}
+
+#[test]
 fn a_check_that_waits_for_its_first_result_has_its_time_however_short_after_is() {
     let first_due = |waits_until: u64| {
         let mut tracker = Tracker::default();
@@ -179,11 +196,13 @@ fn a_pause_of_the_leader_counts_also_if_it_has_not_seen_the_failure_yet() {
     let mut waiting = Waiting::default();
     waiting.observe(vec![failing("seen")], 10, |_| Absence::Recovered);
     waiting.advance(10);
-    waiting.observe(vec![failing("seen"), failing("unseen")], 50, |_| Absence::Recovered);
+    // This change had its date before the last step, but was committed after it.
+    let committed_late = Alert { since: UnixTime(9_900), ..failing("committed-late") };
+    waiting.observe(vec![failing("seen"), failing("unseen"), committed_late], 50, |_| Absence::Recovered);
     let messages = (50..100).flat_map(|second| waiting.advance(second));
     assert_eq!(
         Vec::from_iter(messages.map(|(second, _, alerts)| (second, alerts.len()))),
-        [(60, 2)],
+        [(60, 3)],
         "agents have 10 s to sync"
     );
 }
