@@ -90,9 +90,9 @@ pub struct Step {
 }
 
 impl Step {
-    /// A fault that begins at once, and only lasts as long as its workload needs it.
+    /// A fault that begins at once, and only lasts as long as its workload needs it. A wrong clock is an hour ahead.
     pub fn new(fault: Fault, victims: Range<usize>) -> Self {
-        Step { saves_snapshot: false, lead: Duration::ZERO, fault, victims, length: Duration::ZERO, clock_step: 0 }
+        Step { saves_snapshot: false, lead: Duration::ZERO, fault, victims, length: Duration::ZERO, clock_step: 3600 }
     }
 
     fn draw(rng: &mut Rng, fault: Fault, servers: usize) -> Self {

@@ -176,6 +176,7 @@ pub fn page(settings: &Settings<'_>) -> Vec<u8> {
 }
 
 /// A running board. Dropping it stops its QEMU.
+#[must_use = "dropping a board stops it"]
 pub struct Board {
     model: &'static Model,
     number: u8,

@@ -97,6 +97,8 @@ impl Receiver {
     pub fn wait_for_alerts(&self, node: &str, statuses: &[&str]) -> Result<Value> {
         wait::until(&format!("the alerts of {node}"), SETTLE_TIMEOUT, || {
             let mut own = self.messages();
+            let is_silent = own.is_empty() && !statuses.is_empty();
+            wait::check(!is_silent, || "no message has arrived at all: does the builder have `alerts`?".to_owned())?;
             own.retain(|message| list(&message["alerts"]).iter().any(|alert| alert["node"] == node));
             wait::check(own.iter().map(|it| text(it, "status")).eq(statuses.iter().copied()), || format!("{own:?}"))?;
             Ok(own.pop().unwrap_or_default())

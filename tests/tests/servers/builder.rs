@@ -68,6 +68,17 @@ fn the_server_of_setup_meets_its_faults() -> Result<()> {
 }
 
 #[test]
+fn the_cluster_leaves_out_a_server_that_is_cut_off() -> Result<()> {
+    let cluster = Cluster::plain().servers(3).cuttable().start()?;
+    cluster.cut(&[cluster.servers[0].host]);
+    assert_ne!(cluster.leader()?, 0);
+    wait::until("a write", SETTLE_TIMEOUT, || cluster.run("kv put key value"))?;
+    cluster.heal();
+    assert_eq!(cluster.server().host, cluster.servers[0].host);
+    Ok(())
+}
+
+#[test]
 fn a_board_behind_the_router_loses_its_cable() -> Result<()> {
     let cluster = Cluster::plain().encrypted().router().start()?;
     let oven = cluster.add_board(&LM3S6965EVB, "oven")?;

@@ -133,10 +133,13 @@ impl Agent {
     pub fn ready(&mut self) -> Result<()> {
         let Agent { http, process, name, .. } = self;
         wait::until(&format!("{name} to know a leader"), START_TIMEOUT, || {
-            process.check_running()?;
+            // An agent that has ended will never be ready, so its error ends the wait.
+            if let Err(end) = process.check_running() {
+                return Ok(Err(end));
+            }
             let leader = http.get("/v1/status/leader")?;
-            wait::check(leader.as_str().is_some_and(|leader| !leader.is_empty()), || format!("leader {leader}"))
-        })
+            wait::check(leader.as_str().is_some_and(|leader| !leader.is_empty()), || format!("leader {leader}")).map(Ok)
+        })?
     }
 
     /// Starts it again with the same configuration and data, after it has ended.
@@ -221,7 +224,7 @@ impl Agent {
 
     /// Its own disk, which a test can fill.
     pub fn disk(&self) -> Result<&Disk> {
-        Ok(self.home.own.disk.as_ref().ok_or("it has the system's disk: add `disks()` to the builder")?)
+        Ok(self.home.own.disk.as_ref().ok_or("only servers have a disk of their own, if the builder has `disks()`")?)
     }
 
     /// Whether the test has neither ended nor paused it.

@@ -73,11 +73,12 @@ impl Router {
 
 impl Cluster {
     /// Its router. Panics if the builder has added none.
+    #[track_caller]
     pub fn router(&self) -> &Router {
         self.router.as_ref().expect("add `router()` to the builder")
     }
 
-    /// Starts a board in QEMU, and does not wait for it.
+    /// Starts a board in QEMU, and does not wait for it. It runs until the test drops it.
     pub fn add_board(&self, model: &'static Model, name: &str) -> Result<Board> {
         match self.plan.origin {
             Origin::Test => self.add_board_with_settings(model, self.board_settings(name)),

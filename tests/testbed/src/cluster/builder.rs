@@ -3,7 +3,7 @@
 use std::{
     net::Ipv4Addr,
     path::{self, Path, PathBuf},
-    sync::atomic::AtomicU8,
+    sync::{Mutex, atomic::AtomicU8},
     time::Duration,
 };
 
@@ -221,6 +221,7 @@ impl<'a> Builder<'a> {
             receiver: Receiver::start()?,
             router: self.has_router.then(|| Router::start(&network)).transpose()?,
             proxy: self.is_cuttable.then(|| Proxy::new(network)),
+            cut_hosts: Mutex::default(),
             seeds: Vec::new(),
             last_host: AtomicU8::new(0),
             directory: super::new_directory()?,

@@ -2,12 +2,12 @@
 //!
 //! ```no_run
 //! # use agent_testbed::{cluster::Cluster, qemu::LM3S6965EVB};
-//! let mut cluster = Cluster::secure().servers(3).alerts("2s").start()?;
+//! let mut cluster = Cluster::secure().servers(3).cuttable().alerts("2s").start()?;
 //! let mut oven = cluster.add_board(&LM3S6965EVB, "oven")?;
 //! cluster.node("oven").wait_until_healthy(&["temperature"], &[])?;
 //!
 //! let leader = cluster.leader()?;
-//! cluster.servers[leader].kill()?;
+//! cluster.cut(&[cluster.servers[leader].host]);
 //! oven.power_off();
 //! cluster.receiver.wait_for_alerts("oven", &["firing"])?;
 //! # agent_testbed::Result::Ok(())
@@ -37,7 +37,7 @@ use std::{
     path::PathBuf,
     process::Command,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU8, Ordering},
     },
     time::Duration,
@@ -101,6 +101,8 @@ pub struct Cluster {
     plan: Plan,
     router: Option<Router>,
     proxy: Option<Proxy>,
+    /// The hosts of the present [`Cluster::cut`].
+    cut_hosts: Mutex<Vec<u8>>,
     /// The gossip ports of the first servers.
     seeds: Vec<String>,
     last_host: AtomicU8,
@@ -136,19 +138,20 @@ impl Cluster {
         self.ready()
     }
 
-    /// Waits until all running servers name the same one of them as their leader, and returns its position.
+    /// Waits until all servers that run and are not cut off name the same one of them as their leader. Returns its position
+    /// in [`Cluster::servers`].
     pub fn leader(&self) -> Result<usize> {
         wait::until("one leader", START_TIMEOUT, || {
-            let running = self.servers.iter().filter(|server| server.is_running());
-            let named = running.map(|server| server.http.get("/v1/status/leader")).collect::<Result<Vec<_>>>()?;
-            let leads = |server: &Agent| server.is_running() && named.iter().all(|it| *it == server.rpc().to_string());
+            let working = self.servers.iter().filter(|server| self.works(server));
+            let named = working.map(|server| server.http.get("/v1/status/leader")).collect::<Result<Vec<_>>>()?;
+            let leads = |server: &Agent| self.works(server) && named.iter().all(|it| *it == server.rpc().to_string());
             self.servers.iter().position(leads).ok_or_else(|| format!("the leader is {named:?}").into())
         })
     }
 
-    /// The first server that runs, or else the first one. It gets the requests and the commands of the cluster.
+    /// The first server that runs and is not cut off, or else the first one. It gets the requests and the commands of the cluster.
     pub fn server(&self) -> &Agent {
-        self.servers.iter().find(|server| server.is_running()).unwrap_or(&self.servers[0])
+        self.servers.iter().find(|server| self.works(server)).unwrap_or(&self.servers[0])
     }
 
     /// Its servers, and then its clients.
@@ -156,17 +159,24 @@ impl Cluster {
         self.servers.iter().chain(&self.clients)
     }
 
-    /// Cuts these hosts off from all others.
+    /// Cuts these hosts off from all others. Each is an [`Agent::host`] or the number of a board, or else this panics.
+    #[track_caller]
     pub fn cut(&self, hosts: &[u8]) {
+        let known = 1..=self.last_host.load(Ordering::Relaxed);
+        assert!(hosts.iter().all(|host| known.contains(host)), "cannot cut {hosts:?}: the hosts are {known:?}");
         self.proxy().part_gossip_too(hosts);
+        *self.cut_hosts() = hosts.to_vec();
     }
 
     /// Ends all cuts.
+    #[track_caller]
     pub fn heal(&self) {
         self.proxy().heal();
+        self.cut_hosts().clear();
     }
 
     /// The network between its agents. Panics unless the builder has made it cuttable.
+    #[track_caller]
     pub fn proxy(&self) -> &Proxy {
         self.proxy.as_ref().expect("add `cuttable()` to the builder")
     }
@@ -266,6 +276,14 @@ impl Cluster {
     /// Checks that `check` of `node` is in `status` in the catalog.
     pub fn shows_check(&self, node: &str, check: &str, status: &str) -> Result<()> {
         self.server().shows_check(node, check, status)
+    }
+
+    fn works(&self, server: &Agent) -> bool {
+        server.is_running() && !self.cut_hosts().contains(&server.host)
+    }
+
+    fn cut_hosts(&self) -> MutexGuard<'_, Vec<u8>> {
+        self.cut_hosts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a client, for which a secure cluster runs `cluster create` with more `flags`, and then `acl enable`.
