@@ -29,6 +29,8 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
 /// # Errors
 /// When an option is wrong, or a seed has failed. Its number has been printed.
 pub fn gossip(options: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<()> {
+    // The build takes minutes, so a wrong value is refused before it.
+    agent_seeds::try_given::<u64>()?;
     let mut command = cargo(&["run", "--profile", "sim", "--locked", "--package", "agent-tests", "--bin", "sim", "--"]);
     step("simulation", command.args(options))
 }
@@ -47,7 +49,7 @@ fn seeds(args: &mut lexopt::Parser) -> Result<(u64, u64)> {
         }
     }
     if (first.is_some() || seeds.is_some()) && agent_seeds::try_given::<u64>()?.is_some() {
-        return Err(format!("{} cannot be combined with --seed or --seeds", agent_seeds::VARIABLE).into());
+        return Err(format!("{} cannot be combined with --seed, --first or --seeds", agent_seeds::VARIABLE).into());
     }
     // If only a first seed is given, run only that one, to replay a failure.
     Ok((first.unwrap_or(1), seeds.unwrap_or(if first.is_some() { 1 } else { SEEDS })))

@@ -318,8 +318,8 @@ impl Area {
     pub fn find(name: &str) -> Result<Area> {
         Area::ALL.into_iter().find(|area| area.name() == name).ok_or_else(|| {
             let names = Area::ALL.map(Area::name).join(", ");
-            format!("{name:?} is neither an area, a module in tests/tests/AREA nor a long test; the areas are: {names}")
-                .into()
+            let module = "a module that xtask/src/test/areas.rs lists";
+            format!("{name:?} is neither an area, {module}, nor a long test; the areas are: {names}").into()
         })
     }
 
@@ -350,6 +350,8 @@ mod tests {
         let mut listed: Vec<_> =
             MODULES.iter().map(|module| folder.join(module.area.name()).join(module.name)).collect();
         listed.sort();
+        let missing: Vec<_> = files.iter().filter(|file| !listed.contains(file)).collect();
+        assert!(missing.is_empty(), "add these to MODULES: {missing:?}");
         assert_eq!(listed, files);
     }
 

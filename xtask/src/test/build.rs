@@ -96,7 +96,8 @@ impl Built {
             let list = shell::output(Command::new(&self.path).arg("--list")).unwrap_or_default();
             let names = tests_of(module.name, &list);
             if names.is_empty() {
-                return Err(format!("{} lists no test of the module {}", self.path.display(), module.name).into());
+                let (program, name) = (self.path.display(), module.name);
+                return Err(format!("{program} lists no test of {name}: does its main.rs have `mod {name};`?").into());
             }
             command.arg("--exact").args(names);
         }

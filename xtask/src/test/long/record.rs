@@ -72,7 +72,7 @@ impl Line {
         match (&self.product, &checkout.product) {
             _ if commit.ends_with(DIRTY) => Some(format!("it passed with uncommitted changes, at {commit}")),
             (None, _) => Some(format!("the product code of its pass at {commit} is unknown")),
-            (_, Err(NoDigest::Uncommitted)) => Some("product code has uncommitted changes".to_owned()),
+            (_, Err(NoDigest::Uncommitted)) => Some("`git status` shows changed or untracked product code".to_owned()),
             (_, Err(NoDigest::NoRepository)) => Some("git cannot list the product code of this checkout".to_owned()),
             (Some(then), Ok(now)) if then != now => {
                 Some(format!("product code has changed since its pass at {commit}"))
@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(record.standing("package", &rebased), Standing::Passed);
         for (product, reason) in [
             (Ok("2222".to_owned()), "product code has changed since its pass at aaaa"),
-            (Err(NoDigest::Uncommitted), "product code has uncommitted changes"),
+            (Err(NoDigest::Uncommitted), "`git status` shows changed or untracked product code"),
             (Err(NoDigest::NoRepository), "git cannot list the product code of this checkout"),
         ] {
             let checkout = Checkout { product, ..on("0.5.0") };
