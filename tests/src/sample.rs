@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{Result, cluster::Agent, faults::side_by_side, http::Client};
+use crate::{Result, browser::wait_for_history, cluster::Agent, faults::side_by_side, http::Client};
 
 /// Kinds of nodes: the beginning of their names, their services, and the port of these.
 const KINDS: [(&str, &[&str], u16); 8] = [
@@ -76,6 +76,9 @@ impl Node {
 /// [clock](crate::clock::Clock) of its own. At the end it shows the system's time.
 pub fn fill(agent: &Agent, nodes: usize) -> Result<()> {
     let http = &agent.http;
+    // If the clock steps while the leader begins the history, the leader begins it again a second later. All of the
+    // following may take less than that.
+    wait_for_history(http, &format!("node={}", agent.name))?;
     // The numbers have no common divisor with the number of racks, so that the problems are everywhere.
     let some = |from: usize, count: usize| (from..).step_by(37).map(move |number| number % nodes).take(count);
     let healthy = |number| Node { number, service: HEALTHY, disk: "" };
