@@ -145,7 +145,11 @@ pub fn run(program: Program, setting: &Setting) -> Result<Ended> {
             eprintln!("\n==> {title}: {failed} tests failed after {seconds} s ({why})\n{text}");
             let skips = |name: &str| notes.iter().any(|note| note.kind == Kind::Test && note.what == name);
             let first = tests_with(&text, "FAILED").find(|name| !skips(name));
-            let first = first.map(|name| format!(", first in {name}")).unwrap_or_default();
+            let first = first.map(|name| match message_of(&text, name) {
+                Some(message) => format!(", first in {name}: {message}"),
+                None => format!(", first in {name}"),
+            });
+            let first = first.unwrap_or_default();
             Err(format!("{title}: {why}{first}; its output is in {}", path.display()).into())
         }
     }
@@ -222,6 +226,18 @@ fn tests_with<'a>(output: &'a str, result: &'a str) -> impl Iterator<Item = &'a 
     tests.filter(move |(_, printed)| printed.starts_with(result)).map(|(name, _)| name)
 }
 
+/// The beginning of the error or panic with which the test `name` has failed. In the output, the logs of the test's
+/// processes bury it.
+fn message_of(output: &str, name: &str) -> Option<String> {
+    const MOST_CHARACTERS: usize = 300;
+    let (_, rest) = output.split_once(&format!("---- {name} stdout ----\n"))?;
+    let mut lines = rest.lines().take_while(|line| !line.starts_with("---- "));
+    let is_panic = |line: &str| line.starts_with("thread '") && line.contains(" panicked at ");
+    let first = lines.find(|line| line.starts_with("Error: ") || is_panic(line))?;
+    let message = if is_panic(first) { lines.next()? } else { first };
+    Some(message.chars().take(MOST_CHARACTERS).collect())
+}
+
 /// How many tests passed and failed, according to the output of Rust's test runner.
 fn count(text: &str) -> (u64, u64) {
     let results = text.lines().filter_map(|line| line.trim().strip_prefix("test result: "));
@@ -250,6 +266,17 @@ mod tests {
         let text = "test a ... ok\ntest b::c ... ignored, long\ntest d ... FAILED\n";
         assert_eq!(Vec::from_iter(tests_with(text, "ignored")), ["b::c"]);
         assert_eq!(Vec::from_iter(tests_with(text, "FAILED")), ["d"]);
+    }
+
+    #[test]
+    fn the_message_of_a_failure_is_found_among_logs() {
+        let text = "---- a stdout ----\n--- server-1, its last lines:\n    Error: in a log\nError: \"no leader\"\n\n\
+                    ---- b stdout ----\nnote: test did not panic as expected\n\
+                    ---- c stdout ----\n\nthread 'c' (7) panicked at c.rs:1:1:\nassertion failed: is_up\nnote: more\n";
+        assert_eq!(message_of(text, "a").as_deref(), Some("Error: \"no leader\""));
+        assert_eq!(message_of(text, "b"), None);
+        assert_eq!(message_of(text, "c").as_deref(), Some("assertion failed: is_up"));
+        assert_eq!(message_of(text, "d"), None);
     }
 
     #[test]
