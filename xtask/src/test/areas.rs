@@ -252,10 +252,9 @@ impl Module {
             "answers" => Some(1800),
             "site" | "stolen_board" => Some(1200),
             "board_histories" | "interop_join" | "known_truth" | "strangers" => Some(900),
-            "hostile_load" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear" | "stale_health" => {
-                Some(600)
-            }
-            "alerts" | "c_library" | "mesh_proxy" | "qemu_hostile" | "sim_churn" => Some(300),
+            "hostile_load" | "mesh_proxy" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear"
+            | "stale_health" => Some(600),
+            "alerts" | "c_library" | "qemu_hostile" | "sim_churn" => Some(300),
             "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations" | "systemd_unit"
             | "ui_states" => Some(100),
             "qemu_boot" | "ui_access" | "ui_acls" | "ui_history" | "ui_overview" => Some(60),
