@@ -48,19 +48,19 @@ pub const PACKAGE: &str = concat!(
 );
 
 /// The users `reader` and `other`. From now on, `lictor` runs as `reader`, unless `sudo` or root's services call it.
-/// `as USER COMMAND` runs a command as that user.
+/// `as-user USER COMMAND` runs a command as that user.
 pub const USERS: &str = r#"set -e
 useradd --home-dir /opt/home reader && chown reader: /opt/home /opt/work
 useradd --home-dir /opt/other other && install -d -o other /opt/other
 mkdir -p /opt/wrappers && cd /opt/wrappers
-cat > as <<'END'
+cat > as-user <<'END'
 #!/bin/sh
 user=$1; shift
 exec setpriv --reuid="$user" --regid="$user" --clear-groups env HOME="$(getent passwd "$user" | cut -d: -f6)" PATH="${PATH#*:}" "$@"
 END
-printf '#!/bin/sh\nexec as reader lictor "$@"\n' > lictor
-printf '#!/bin/sh\nif [ "$1" = -u ]; then shift; exec as "$@"; fi\nexec env HOME=/root SUDO_USER=reader PATH="${PATH#*:}" "$@"\n' > sudo
-chmod 755 as lictor sudo"#;
+printf '#!/bin/sh\nexec as-user reader lictor "$@"\n' > lictor
+printf '#!/bin/sh\nif [ "$1" = -u ]; then shift; exec as-user "$@"; fi\nexec env HOME=/root SUDO_USER=reader PATH="${PATH#*:}" "$@"\n' > sudo
+chmod 755 as-user lictor sudo"#;
 
 /// Puts the programs of [`USERS`] in front of all others.
 pub const USE_WRAPPERS: &str = "export PATH=/opt/wrappers:$PATH";

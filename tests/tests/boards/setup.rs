@@ -123,12 +123,12 @@ fn a_server_without_root_can_be_repeated_and_keeps_its_token_to_itself() {
         run("lictor kv put colour blue && lictor snapshot inspect $OWN/backups/*.snap"),
         run("cp $OWN/server.pid first && lictor setup | grep 'was already running' && cmp first $OWN/server.pid"),
         run("fails 'not an address of this machine' lictor setup -bind=10.9.9.9"),
-        run("fails 403 as other lictor kv get colour"),
+        run("fails 403 as-user other lictor kv get colour"),
         run("test -n \"$(XDG_DATA_HOME=/elsewhere lictor kv get colour)\""),
         run("fails 'names an agent' lictor acl enable -http-addr=127.0.0.1:9"),
         run("CONSUL_HTTP_ADDR=127.0.0.1:9 fails 'names an agent' lictor device setup -board=emulated oven"),
         run(
-            "fails '`device stop NAME`' lictor stop oven && fails 'not set up' as other lictor stop && lictor kv get colour",
+            "fails '`device stop NAME`' lictor stop oven && fails 'not set up' as-user other lictor stop && lictor kv get colour",
         ),
         run("lictor stop"),
         // Whoever opens the port in the meantime gets no token.
@@ -233,7 +233,7 @@ fn a_snapshot_and_a_copy_of_the_cluster_directory_restore_a_machine_that_no_othe
         ),
         run("mv $OWN/cluster . && rm -r $OWN/* /etc/lictor/* /var/lib/lictor && mv cluster $OWN"),
         run("fails 'setup -restore=/var/lib/lictor-backup' sudo lictor setup"),
-        run("fails 'no longer allowed' as other lictor acl bootstrap"),
+        run("fails 'no longer allowed' as-user other lictor acl bootstrap"),
         run("sudo lictor snapshot restore s.snap && sudo lictor setup && test $(lictor kv get colour) = blue"),
         // Both secrets change before and after the last backup. systemd then starts the server without its data.
         run(CHANGE_SECRETS),
