@@ -177,6 +177,10 @@ pub fn finds_back(kind: Program, rejoin: bool) -> Result<()> {
     server.node(&subject.name).wait_for_status(Status::Alive)?;
     let data = subject.data("serf/local.snapshot");
     wait::until("the member on its disk", SETTLE_TIMEOUT, || {
+        if kind == Program::Consul {
+            // Consul flushes this file with a new line, and only if half a second has passed. An event adds a line.
+            server.http.put("/v1/event/fire/flush", "")?;
+        }
         has(&std::fs::read_to_string(&data)?, &format!("alive: {} ", server.name))
     })?;
     subject.kill()?;
