@@ -46,7 +46,10 @@ fn its_firmware_compiles_unchanged() -> Result<()> {
             symlink(root().join(library), old.join(library))?;
         }
     }
-    // Only the libraries' own manifests need the workspace of today.
+    // Only the libraries' own manifests need the workspace of today, and the crate that their tests use.
+    if !old.join("tests/seeds").is_symlink() {
+        symlink(root().join("tests/seeds"), old.join("tests/seeds"))?;
+    }
     let workspace = fs::read_to_string(root().join("Cargo.toml"))?;
     let members = r#"members = ["agent-core", "agent-embedded", "xtask"]"#;
     let lines = workspace.lines().filter(|line| !line.starts_with("default-members"));
