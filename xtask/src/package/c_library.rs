@@ -187,6 +187,8 @@ fn compile_bitcode(object: &Path) -> Result<()> {
     // These save 0.7 KB. The last list of passes counts.
     link.arg(format!("--lto-newpm-passes={LINKER_PASSES},default<O2>,mergefunc"));
     link.args(["--mllvm=-disable-machine-cse", "--mllvm=-disable-constant-hoisting"]);
+    // Branches share their end even if it has only two instructions.
+    link.arg("--mllvm=-tail-merge-size=2");
     step_quietly("its machine code", link.arg(object).arg("-o").arg(object))
 }
 
