@@ -33,8 +33,9 @@ impl Machine {
         // systemd replaces a date before its own release, unless that is on the command line. Linux refuses a time
         // before its own boot.
         let forced = if clock == SystemTime::UNIX_EPOCH { "systemd.clock-usec=3600000000" } else { "" };
+        // KVM is not used. In a virtual machine it may open, and then stop the guest at an instruction that it cannot emulate.
         let line = format!(
-            "exec qemu-system-x86_64 -nodefaults -display none -serial stdio -accel kvm -accel tcg -smp 2 -m 1024 \
+            "exec qemu-system-x86_64 -nodefaults -display none -serial stdio -accel tcg -smp 2 -m 1024 \
              -rtc base={date} -kernel '{system}/vmlinuz' -initrd '{system}/initrd.img' \
              -append 'root=/dev/vda rw console=ttyS0 quiet mitigations=off {forced}' \
              -drive file={DISK},format=raw,if=virtio -device virtio-rng-pci \
@@ -120,7 +121,8 @@ impl Machine {
         let request = format!("{}\n", json!({"execute": method, "arguments": arguments}));
         (&self.guest_agent).write_all(request.as_bytes())?;
         let mut line = String::new();
-        BufReader::new(&self.guest_agent).read_line(&mut line)?;
+        let read = BufReader::new(&self.guest_agent).read_line(&mut line);
+        read.map_err(|error| format!("the machine has not answered {method}: {error}"))?;
         let mut answer: Value = serde_json::from_str(&line)?;
         answer.get_mut("return").map(Value::take).ok_or_else(|| format!("{method}: {line}").into())
     }
