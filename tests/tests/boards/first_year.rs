@@ -217,7 +217,11 @@ fn upgrade(home: &mut Household) -> Result<()> {
     let trial = "lictor setup && lictor kv put colour red && lictor device setup -board=emulated lamp && \
                  lictor device setup -stop lamp && lictor setup -stop";
     home.pi.run(&format!("{AS_COLLEAGUE} sh -c '{trial}'"))?;
-    home.former_commands = &[("device stop", "device setup -stop"), ("device start", "device setup")];
+    home.former_texts = &[
+        ("device stop", "device setup -stop"),
+        ("device start", "device setup"),
+        ("the other members do not reach it: check its power and its network", ""),
+    ];
     first_day(home)?;
     let inventory = home.inventory()?;
 

@@ -47,8 +47,8 @@ Permission denied…";
 pub struct Household {
     pub pi: Machine,
     pub router: Router,
-    /// Commands of the manual that the installed release lacks, each with its former spelling.
-    pub former_commands: &'static [(&'static str, &'static str)],
+    /// Commands and outputs of the manual that the installed release lacks, each with its former text.
+    pub former_texts: &'static [(&'static str, &'static str)],
     /// The number of outages so far.
     outages: usize,
 }
@@ -58,7 +58,7 @@ impl Household {
     pub fn new(packages: &[(&str, &Path)]) -> Result<Self> {
         let mut router = Router::new()?;
         router.lease("10.0.0.1")?;
-        Ok(Household { pi: new_machine(&router, packages)?, router, former_commands: &[], outages: 0 })
+        Ok(Household { pi: new_machine(&router, packages)?, router, former_texts: &[], outages: 0 })
     }
 
     /// Replaces the machine by one with a new disk.
@@ -84,6 +84,7 @@ impl Household {
     /// Runs the commands of a page or of its section, and compares the output and the alerts that it shows.
     pub fn follow(&self, page: &str, heading: Option<&str>) -> Result<()> {
         let is_alert = |block: &Block| ["CRITICAL", "RESOLVED"].iter().any(|word| block.text.starts_with(word));
+        let adapt = |text: String| self.former_texts.iter().fold(text, |text, (now, former)| text.replace(now, former));
         let mut blocks = section(page, heading)?.into_iter().peekable();
         while let Some(block) = blocks.next() {
             if is_alert(&block) {
@@ -91,13 +92,11 @@ impl Household {
                 continue;
             }
             let shown = blocks.next_if(|next| next.language.is_some() && !is_alert(next));
-            let shown = shown.map(|block| block.text).unwrap_or_default();
+            let shown = shown.map(|block| adapt(block.text)).unwrap_or_default();
             if ["lictor status", "lictor history"].iter().any(|query| block.text.starts_with(query)) {
                 self.pi.shows(&block.text, &shown)?;
             } else {
-                let commands =
-                    self.former_commands.iter().fold(block.text, |text, (now, former)| text.replace(now, former));
-                self.pi.prints(&commands, &shown)?;
+                self.pi.prints(&adapt(block.text), &shown)?;
             }
         }
         Ok(())
