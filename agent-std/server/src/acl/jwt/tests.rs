@@ -2,11 +2,13 @@
 
 use std::sync::{Arc, LazyLock};
 
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{EncodingKey, Header, encode};
+use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::acl::published_keys::tests::{Documents, Signer};
+use crate::acl::published_keys::tests::{Documents, Signer, kept_keys};
 
 /// The private key and the public key.
 static KEYS: LazyLock<[String; 2]> = LazyLock::new(|| {
@@ -109,6 +111,20 @@ fn only_an_ed25519_key_of_the_right_length_verifies_a_token() {
     for length in [0, 31, 32, 33] {
         let key = PublicKey { id: None, key: DecodingKey::from_ed_der(&longer[..length]) };
         assert_eq!(claims(&token, &header, &[key]).is_some(), length == 32, "{length}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn no_published_key_causes_a_panic(
+        kind in "RSA|EC|OKP|oct|x",
+        curve in "P-256|P-384|P-521|Ed25519|x",
+        text in "[A-Za-z0-9_=-]{0,90}",
+        algorithm in prop::sample::select(vec![Algorithm::RS256, Algorithm::PS512, Algorithm::ES256, Algorithm::EdDSA]),
+    ) {
+        let key = json!({"kty": kind, "crv": curve, "n": text, "e": text, "x": text, "y": text, "k": text});
+        let token = format!("{}.e30.{text}", URL_SAFE_NO_PAD.encode(json!({ "alg": algorithm }).to_string()));
+        prop_assert!(claims(&token, &Header::new(algorithm), &kept_keys(&key)).is_none());
     }
 }
 

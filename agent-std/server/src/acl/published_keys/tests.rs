@@ -70,6 +70,11 @@ impl Documents {
     }
 }
 
+/// Returns the keys that the server keeps if a provider publishes only `key`.
+pub fn kept_keys(key: &Value) -> Vec<PublicKey> {
+    read(json!({"keys": [key]}).to_string().as_bytes()).unwrap()
+}
+
 fn source(url: &str, is_issuer: bool) -> KeySource {
     KeySource { url: url.into(), authorities: String::new(), is_issuer }
 }
@@ -175,21 +180,6 @@ fn the_log_shows_no_secrets_of_a_url() {
 }
 
 proptest! {
-    #[test]
-    fn no_published_key_causes_a_panic(
-        kind in "RSA|EC|OKP|oct|x",
-        curve in "P-256|P-384|P-521|Ed25519|x",
-        text in "[A-Za-z0-9_=-]{0,90}",
-        algorithm in prop::sample::select(vec![Algorithm::RS256, Algorithm::PS512, Algorithm::ES256, Algorithm::EdDSA]),
-    ) {
-        let key = json!({"kty": kind, "crv": curve, "n": text, "e": text, "x": text, "y": text, "k": text});
-        let keys = read(json!({"keys": [key]}).to_string().as_bytes()).unwrap();
-        let token = format!("{}.e30.{text}", URL_SAFE_NO_PAD.encode(json!({ "alg": algorithm }).to_string()));
-        for key in keys {
-            prop_assert!(decode::<Value>(&token, &key.key, &Validation::new(algorithm)).is_err());
-        }
-    }
-
     #[test]
     fn no_document_causes_a_panic(document in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = read(&document);
