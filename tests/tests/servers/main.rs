@@ -7,6 +7,7 @@
 mod acls;
 mod alerts;
 mod answers;
+mod backup_file;
 mod board_histories;
 mod board_restore;
 mod builder;
@@ -18,6 +19,8 @@ mod known_truth;
 #[cfg(feature = "long")]
 mod mixed_pools;
 mod on_call;
+mod ordered_changes;
+mod own_faults;
 mod serve_stale;
 mod server_kill;
 mod server_linear;

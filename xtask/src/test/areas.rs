@@ -68,6 +68,7 @@ pub const MODULES: &[Module] = &[
     module("acls", Servers, 50),
     module("alerts", Servers, 60),
     module("answers", Servers, 35),
+    module("backup_file", Servers, 60),
     module("board_histories", Servers, 50),
     module("board_restore", Servers, 45),
     module("builder", Servers, 60),
@@ -106,6 +107,8 @@ pub const MODULES: &[Module] = &[
     Module { name: "package", area: Cli, seconds: 1200, alone: false, long: true },
     // It builds the program for two other processors.
     Module { name: "processors", area: Cli, seconds: 1800, alone: false, long: true },
+    module("ordered_changes", Servers, 60),
+    module("own_faults", Servers, 60),
     module("serve_stale", Servers, 20),
     module("site", Boards, 110),
     module("sleeping_devices", Peers, 120),

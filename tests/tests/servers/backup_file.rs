@@ -1,0 +1,1 @@
+//! `lictor backup FILE` writes one file, which `setup -restore` reads as it is.
