@@ -7,7 +7,7 @@ use agent_base::{
     model::{DcRequest, QueryOptions, RaftConfigurationReply, RaftRemovePeerRequest, RaftServer},
 };
 use agent_config::{Settings, secret::Secret};
-use agent_core::{agent::Command as AgentCommand, pool::MemberStatus};
+use agent_core::pool::MemberStatus;
 use agent_rpc::{self, Pool, RpcError, ServerInfo};
 use agent_server::{leader, server::Server};
 use agent_store::raft::{self, ProposeError, Raft, Role, Suffrage};
@@ -22,6 +22,8 @@ use crate::{
     members::{Members, rpc_address},
     wan::Wan,
 };
+
+mod replaced;
 
 /// How often a server compares raft's configuration with the pool.
 pub(super) const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,6 +88,9 @@ pub(super) async fn follow_pool(
             if let Err(error) = promote(&raft, &stable, succession).await {
                 log::warn!("raft configuration: {error}");
             }
+            if autopilot.cleanup_dead_servers {
+                replaced::remove(&server, &pools, &known, &raft.servers()).await;
+            }
             let secret = token.borrow().clone();
             let (welcome, strangers) = newcomers(&config, &own, &secret, &raft, &members, server.pool()).await;
             let text = strangers.join(", ");
@@ -124,9 +129,6 @@ pub(super) async fn follow_pool(
                 };
                 if let Err(error) = fit(&config, &raft, &own, &info).await {
                     log::warn!("raft configuration: {}: {error}", info.name);
-                }
-                if info.status == MemberStatus::Failed && autopilot.cleanup_dead_servers {
-                    force_leave_replaced(&config, &raft, &pools, &info).await;
                 }
             }
         }
@@ -343,33 +345,6 @@ async fn fit(config: &Settings, raft: &Raft, own: &raft::Server, member: &Member
             raft.remove_server(id).await
         }
         _ => Ok(()),
-    }
-}
-
-/// Marks a failed server as left in both pools if it is no longer in raft's configuration. Then it is also removed from
-/// the catalog.
-async fn force_leave_replaced(
-    config: &Settings,
-    raft: &Raft,
-    pools: &(Handle<AgentKind>, Option<Wan>),
-    member: &MemberInfo,
-) {
-    let is_server = member.is_server() && member.tag("dc") == Some(&config.datacenter);
-    if !is_server || member.tag("id").is_none_or(|id| raft.servers().by_id(id).is_some()) {
-        return;
-    }
-    log::info!("server {} has failed and is replaced: it counts as left", member.name);
-    let (lan, wan) = pools;
-    let node = member.name.clone();
-    let left =
-        lan.finish(move |agent, now| agent.command(now, AgentCommand::ForceLeave { node: &node, prune: false })).await;
-    if let Err(error) = left {
-        log::warn!("{}: {error}", member.name);
-    }
-    if let Some(wan) = wan
-        && let Err(error) = wan.force_leave(&member.name, false).await
-    {
-        log::warn!("{} in the WAN pool: {error}", member.name);
     }
 }
 

@@ -54,9 +54,21 @@ pub(super) async fn raft_remove_peer(call: Call<'_>) -> CallResult {
         };
         log::info!("server {} ({}) is removed by request", server.name, server.address);
         call.shared.config.consensus.remove_server(&server.id).await?;
+        if is_dead(call.shared, server) {
+            let request = DeregisterRequest { node: server.name.clone(), ..DeregisterRequest::default() };
+            call.shared.propose(Command::Deregister(request)).await?;
+        }
         Ok(Reply::new(Empty {}))
     };
     call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
+}
+
+/// Whether the catalog has a server as failed, and gossip does not know better.
+fn is_dead(shared: &Shared, server: &agent_store::raft::Server) -> bool {
+    let state = shared.config.store.state();
+    let health = state.node_by_id(&server.id).and_then(|entry| entry.checks.get(SERF_HEALTH));
+    health.is_some_and(|check| check.status() == CRITICAL)
+        && member_of(server, &(shared.config.members)()).is_none_or(|member| member.status != MemberStatus::Alive)
 }
 
 /// Hands leadership to another server. The reply is the name of the new leader.

@@ -85,10 +85,13 @@ impl Leader {
         Ok(())
     }
 
-    /// Whether a node stays until an operator removes it, because of `lictor.keep_dead_boards`.
+    /// Whether a failed node stays until it is replaced or removed.
     fn keeps(&self, name: &str) -> bool {
-        self.server.shared.config.keep_dead_boards
-            && self.server.store().state().node(name).map(kind) == Some(NodeKind::Board)
+        match self.server.store().state().node(name).map(kind) {
+            Some(NodeKind::Server) => true,
+            Some(NodeKind::Board) => self.server.shared.config.keep_dead_boards,
+            _ => false,
+        }
     }
 
     /// Whether a node has failed for `reconnect_timeout`. Only recorded time counts, so that neither a wrong clock nor a long

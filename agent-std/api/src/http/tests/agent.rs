@@ -199,6 +199,7 @@ async fn force_leave_only_deregisters_a_failed_node() {
         let bench = Bench::start().await;
         let checks = json!({"HealthChecks": [{"CheckID": "serfHealth", "Status": health}]});
         bench.cluster.answer("Health.NodeChecks", Ok(checks));
+        bench.cluster.answer("Operator.RaftGetConfiguration", Ok(json!({})));
         bench.cluster.answer("Catalog.Deregister", removal);
         let answer = bench.put(&format!("/v1/agent/force-leave/{name}"), "").await;
         assert_eq!((answer.status, bench.cluster.last().0), (status, last_call), "{name} {health}");
@@ -210,6 +211,7 @@ async fn force_leave_needs_no_node_write_if_the_leader_removes_the_node() {
     let bench = Bench::start().await;
     let checks = json!({"HealthChecks": [{"CheckID": "serfHealth", "Status": "critical"}]});
     bench.cluster.answer("Health.NodeChecks", Ok(checks));
+    bench.cluster.answer("Operator.RaftGetConfiguration", Ok(json!({})));
     bench.cluster.answer("Catalog.Deregister", Err(agent_rpc::RpcError::endpoint("Permission denied")));
     bench.cluster.answer("Health.NodeChecks", Ok(json!({})));
     assert_eq!(bench.put("/v1/agent/force-leave/n2", "").await.status, 200);
