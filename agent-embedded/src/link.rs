@@ -217,9 +217,21 @@ impl<'m> Link<'m> {
     /// When called from within [`Link::with_agent`] or a method of [`Host`](crate::Host).
     #[inline(always)] // see [`Agent::command`]
     pub fn command(&self, command: Command<'_>) -> Result<Ticket, CommandError> {
+        let adds_checks = matches!(command, Command::Register(_) | Command::RegisterCheck(_));
         let done = self.agent.borrow_mut().command(now(), command);
+        if adds_checks {
+            self.run_new_checks_soon();
+        }
         self.kick.signal(());
         done
+    }
+
+    #[inline(never)] // [`Link::command`] is copied into each caller
+    fn run_new_checks_soon(&self) {
+        /// Time enough for DHCP, and less than the servers wait for a first result.
+        const FIRST_RUN: agent_core::time::Duration = agent_core::time::Duration::from_secs(20);
+        let now = now();
+        self.agent.borrow_mut().run_new_checks_by(now, now + FIRST_RUN);
     }
 
     /// Makes a refused registration a problem that the cluster shows, as [`Agent::mark_incomplete`] says.

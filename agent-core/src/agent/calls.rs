@@ -257,7 +257,16 @@ impl Agent<'_> {
         let (seq, buffer) = self.session.request_buffer();
         let mut w = Writer::new(buffer);
         request::header_named(&mut w, seq, method);
+        #[cfg(feature = "sequence")]
+        let arguments = w.len();
         emit(&mut w, &self.sync, &mut self.local);
+        #[cfg(feature = "sequence")]
+        if let Some(run) = self.run
+            && matches!(task, Task::Sync(Call::Node | Call::Push(_) | Call::Drop(_)))
+            && self.channel.is_off()
+        {
+            request::add_sequence(&mut w, arguments, u64::from(run.get()) << 32 | seq);
+        }
         // The call should always fit: the length of records is checked when they are registered (see `overhead`), and
         // all other calls are short.
         let Some(len) = w.finish() else { return self.on_call_lost(now, task) };

@@ -135,6 +135,9 @@ pub struct Agent<'m> {
     control: Control<'m>,
     start: Start,
     extra_meta: ExtraMeta,
+    /// See [`Agent::number_writes`].
+    #[cfg(feature = "sequence")]
+    run: Option<core::num::NonZeroU32>,
 }
 
 impl<'m> Agent<'m> {
@@ -231,6 +234,8 @@ impl<'m> Agent<'m> {
             control: Control::IDLE,
             start: Start::EMPTY,
             extra_meta: ExtraMeta::NONE,
+            #[cfg(feature = "sequence")]
+            run: None,
             node: NodeSettings::new(config),
             config,
             rng,
@@ -434,6 +439,23 @@ impl<'m> Agent<'m> {
         }
     }
 
+    /// Tells the servers that a service which is not registered here is no longer wanted, so that it does not count as lost.
+    /// For example, its definition was deleted while the agent was stopped.
+    #[cfg(feature = "reasons")]
+    pub fn retire_service(&mut self, now: Instant, id: &str) {
+        if self.channel.is_off() {
+            self.local.retire(id);
+            self.settle(now);
+        }
+    }
+
+    /// Numbers the writes to the catalog, so that Lictor's servers drop one that arrives after a later one (rpc.md §7).
+    /// `run` must be a new random number at every start. It has no effect on an agent that uses the channel.
+    #[cfg(feature = "sequence")]
+    pub fn number_writes(&mut self, run: core::num::NonZeroU32) {
+        self.run = Some(run);
+    }
+
     /// Whether the agent itself has deregistered a service since the last call, because a check was critical for longer
     /// than its `deregister_critical_after`.
     pub fn take_reaped(&mut self) -> bool {
@@ -456,6 +478,12 @@ impl<'m> Agent<'m> {
             self.local.hasten(index, latest);
             self.settle(now);
         }
+    }
+
+    /// Like [`Agent::run_check_by`], for all checks that have not run yet. Otherwise, a first run may be a whole interval away.
+    pub fn run_new_checks_by(&mut self, now: Instant, latest: Instant) {
+        self.local.hasten_first_runs(latest);
+        self.settle(now);
     }
 
     /// Makes the TTL check called `name` expire now. For a report that the application has stored over a restart. Its

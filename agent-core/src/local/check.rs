@@ -194,6 +194,11 @@ impl<'a> Check<'a> {
         self.slot.output_in(self.block)
     }
 
+    /// Whether a run has ended since it was registered. Until then, its state is only the initial one.
+    pub fn has_run(&self) -> bool {
+        (self.slot.good, self.slot.bad) != (0, 0)
+    }
+
     /// When a TTL check expires, or any time in the past once it has. `None`: it is of another type.
     pub fn expires_at(&self) -> Option<Instant> {
         (self.slot.check_type == CheckType::Ttl).then_some(self.slot.due)

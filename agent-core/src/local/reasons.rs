@@ -26,8 +26,23 @@ impl Local<'_> {
 
     /// The IDs of the services that were critical for too long, and that the catalog has not removed yet.
     pub fn reaped_services(&self) -> impl Iterator<Item = &str> {
+        self.removed_because(CRITICAL)
+    }
+
+    /// The IDs of the services that were deregistered on request, and that the catalog has not removed yet.
+    pub fn retired_services(&self) -> impl Iterator<Item = &str> {
+        self.removed_because(REQUESTED)
+    }
+
+    fn removed_because(&self, reason: u16) -> impl Iterator<Item = &str> {
         let slots = self.slots.keys(SERVICE).filter_map(|key| self.slots.get(key));
-        slots.filter(|slot| slot.flags & CRITICAL != 0).map(|slot| text(self.record(slot), id_key(SERVICE)))
+        slots.filter(move |slot| slot.flags & reason != 0).map(|slot| text(self.record(slot), id_key(SERVICE)))
+    }
+
+    /// Tells the servers that a service is no longer wanted, unless it is registered here.
+    pub(crate) fn retire(&mut self, id: &str) {
+        self.add_removal(id, REQUESTED);
+        self.touched();
     }
 
     /// Takes one of the [`Local::reaped_services`] from before a restart, unless it is registered again.
@@ -62,7 +77,7 @@ impl Local<'_> {
             self.add_stray(SERVICE, id);
         }
         if let Some(key) = self.find(SERVICE, id) {
-            self.change(key, 0, reason);
+            self.change(key, REQUESTED | CRITICAL, reason);
         }
     }
 

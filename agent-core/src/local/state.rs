@@ -71,6 +71,16 @@ impl Local<'_> {
         }
     }
 
+    /// Like [`Local::hasten`], for all checks that have not run yet.
+    pub(crate) fn hasten_first_runs(&mut self, latest: Instant) {
+        for key in self.slots.keys(super::CHECK) {
+            let index = usize::from(key & !super::CHECK);
+            if self.live_check(index).is_some_and(|check| (check.good, check.bad) == (0, 0)) {
+                self.hasten(index, latest);
+            }
+        }
+    }
+
     /// Sets the time from which `deregister_critical_after` counts for the check in slot `index`.
     pub(crate) fn count_critical_from(&mut self, index: usize, since: Instant) {
         self.next_due = None;

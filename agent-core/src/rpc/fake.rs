@@ -54,10 +54,10 @@ impl Server {
         let header = unpack(&mut reader);
         let method = header["ServiceMethod"].as_str().unwrap_or("").to_string();
         if !self.is_for_machine {
-            // An agent only gives a reason if it does not use the channel, which `agent::tests::channel` checks.
+            // An agent only adds these fields if it does not use the channel, which `agent::tests::channel` checks.
             let checked = fields::check(&method, reader.rest());
             assert!(
-                matches!(checked, Ok(()) | Err(fields::Unexpected::Field("Reason"))),
+                matches!(checked, Ok(()) | Err(fields::Unexpected::Field("Reason" | "Sequence"))),
                 "servers refuse this {method} of a board: {checked:?}"
             );
         }

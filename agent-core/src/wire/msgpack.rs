@@ -269,6 +269,15 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Raises the number of entries of the short map that begins at the offset `at`. Returns false if there is none, or if
+    /// its head cannot count more.
+    #[cfg(feature = "sequence")]
+    pub(crate) fn count_one_more(&mut self, at: usize) -> bool {
+        let Some(head @ 0x80..=0x8e) = self.out.get_mut(at) else { return false };
+        *head += 1;
+        true
+    }
+
     /// nil
     pub fn nil(&mut self) {
         self.byte(0xc0);

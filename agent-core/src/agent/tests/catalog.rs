@@ -281,6 +281,33 @@ fn denials_cause_at_most_one_full_sync_in_15_seconds() {
     assert_eq!(world.server.take_methods().iter().filter(|method| *method == "NodeChecks").count(), 3);
 }
 
+#[cfg(feature = "sequence")]
+#[test]
+fn writes_are_numbered_in_their_order() {
+    let mut world = World::board();
+    world.agent.number_writes(7.try_into().unwrap());
+    world.agent.command(world.now, Command::Register(&ServiceDef::new("shop", 80))).unwrap();
+    world.run(secs(5));
+    world.agent.command(world.now, Command::Deregister { id: "shop" }).unwrap();
+    world.run(secs(5));
+    let writes = world.server.calls.iter().filter(|(method, _)| method.to_lowercase().ends_with("register"));
+    let numbers = Vec::from_iter(writes.map(|(_, args)| args["Sequence"].as_u64().unwrap()));
+    assert!(numbers.len() == 2 && numbers.is_sorted_by(|first, next| first < next), "{numbers:?}");
+    assert!(numbers.iter().all(|number| number >> 32 == 7));
+}
+
+#[test]
+fn a_new_check_runs_soon_on_request_and_then_keeps_its_interval() {
+    let mut world = World::board();
+    let hourly = CheckKind::Host { interval: secs(3600), timeout: secs(1), label: "script", key: 1 };
+    world.agent.command(world.now, Command::RegisterCheck(&CheckDef { name: "raid", ..check(hourly) })).unwrap();
+    let has_run = |world: &World| world.agent.local().checks().all(|check| check.has_run());
+    assert!(!has_run(&world));
+    world.agent.run_new_checks_by(world.now, world.now + secs(5));
+    world.run(secs(10));
+    assert!(has_run(&world));
+}
+
 #[cfg(feature = "reasons")]
 #[test]
 fn a_removal_has_its_reason_also_after_an_outage_of_the_servers() {

@@ -117,6 +117,19 @@ pub(crate) fn deregister_because(w: &mut Writer<'_>, scope: &Scope<'_>, node: &s
     Entries::new(w, keys).text(id).text(scope.datacenter).text(node).text(reason).text(scope.token);
 }
 
+/// Adds the field `Sequence` to the arguments that begin at the offset `arguments`, if there is room for it. Only Lictor's servers
+/// read that, since 0.5.
+#[cfg(feature = "sequence")]
+pub(crate) fn add_sequence(w: &mut Writer<'_>, arguments: usize, sequence: u64) {
+    let field = |w: &mut Writer<'_>| {
+        w.text("Sequence");
+        w.uint(sequence);
+    };
+    if Writer::measure(field) <= w.room() && w.count_one_more(arguments) {
+        field(w);
+    }
+}
+
 /// Arguments of Catalog.Register. `service` and `checks` are encoded records; an empty `service` means none. With
 /// `skip_node`, the catalog keeps the node's own fields; otherwise they are replaced.
 pub fn register(
