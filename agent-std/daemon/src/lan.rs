@@ -150,6 +150,7 @@ pub(super) async fn drive(
     let mut agent = Agent::new(&config, regions, seed, clock.now())?;
     agent.index_local(index)?;
     agent.admit_only(&networks);
+    agent.number_writes(rand::random());
     driver::run::<AgentKind>(agent, clock, sockets, host, inbox).await;
     Ok(())
 }

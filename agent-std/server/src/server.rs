@@ -51,6 +51,7 @@ use crate::{
     signing::Signing,
     subscribe::view::FollowedServices,
     watched::{Probes, WatchedHosts},
+    write_order::WriteOrder,
 };
 
 /// Sends a user event to the LAN pool: its name, and its payload as encoded by the agent that fires it. The error says
@@ -140,6 +141,8 @@ pub(super) struct Shared {
     pub board_requests: BoardRequests,
     /// The quotas of boards. Used on the leader only.
     pub quotas: Quotas,
+    /// The order of agents' writes. Used on the leader only.
+    pub write_order: WriteOrder,
     /// Health of the servers. Used on the leader only.
     pub health: Mutex<ServerHealthReply>,
     /// Names of members that differ only in upper and lower case from the name of another member, which owns the node.
@@ -177,6 +180,7 @@ impl Server {
                 watched: WatchedHosts::default(),
                 board_requests: BoardRequests::default(),
                 quotas: Quotas::default(),
+                write_order: WriteOrder::default(),
                 health: Mutex::default(),
                 name_conflicts: Mutex::default(),
                 requests: Arc::new(Semaphore::new(MAX_REQUESTS)),

@@ -269,6 +269,10 @@ pub struct RegisterRequest {
     /// this, since 0.3. It is not written to the log.
     #[serde(skip_serializing_if = "is_zero")]
     pub from_board: bool,
+    /// The place of this write among those of its agent. Only Lictor's agents on machines send it, since 0.5. It is not written to
+    /// the log.
+    #[serde(skip_serializing)]
+    pub sequence: u64,
     /// Secret of the ACL token.
     pub token: String,
 }
@@ -290,6 +294,9 @@ pub struct DeregisterRequest {
     /// Why the service is removed. Only Lictor's agents say that, since 0.4.
     #[serde(skip_serializing_if = "is_zero")]
     pub reason: RemovalReason,
+    /// [`RegisterRequest::sequence`]
+    #[serde(skip_serializing)]
+    pub sequence: u64,
     /// Secret of the ACL token.
     pub token: String,
 }

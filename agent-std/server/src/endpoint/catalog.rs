@@ -34,6 +34,7 @@ pub(super) async fn register(call: Call<'_>) -> CallResult {
             Box::pin(register_for_board(call, request, &*may)).await?;
         } else {
             let command = command::registration(&*authorized(&call, request, &*may)?).map_err(RpcError::from)?;
+            call.shared.write_order.admit(&call.shared.config.store.state(), &args.node, args.sequence)?;
             call.shared.propose_bytes(command).await?;
         }
         // Lictor's agents always send these fields, even if they are empty.
@@ -111,6 +112,7 @@ async fn register_for_board(
         let entry = state.node(&request.node).ok_or_else(board_writes::denied)?;
         request.node_meta = entry.node.meta.clone().or(request.node_meta);
     }
+    call.shared.write_order.admit(&state, &request.node, request.sequence)?;
     let command = if is_allowed {
         Some(Command::Register(Box::new(request)))
     } else {
@@ -286,6 +288,7 @@ pub(super) async fn deregister(call: Call<'_>) -> CallResult {
         }
         let write = Write { node: &args.node, meta: NewMeta::Same, check: None };
         write.validate(call.shared, may).map_err(CallError::refused)?;
+        call.shared.write_order.admit(&state, &args.node, args.sequence)?;
         Ok(Command::Deregister(args.clone()))
     };
     call.write(prepare, |_| Empty {}).await.map_err(mark_passing)

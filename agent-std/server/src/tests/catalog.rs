@@ -263,3 +263,29 @@ async fn a_write_that_raft_cannot_confirm_says_that_there_is_no_leader() {
         fault.store(0, Relaxed);
     }
 }
+
+#[tokio::test]
+async fn a_write_that_a_later_one_of_the_same_run_has_overtaken_is_refused() {
+    let (server, _) = fake_consensus::server();
+    let rpc = Rpc::new(server.clone());
+    let write = async |method, run: u64, count: u64, status: &str| {
+        let args = json!({
+            "Node": "app", "Address": "10.0.0.2", "CheckID": "uplink", "Sequence": run << 32 | count,
+            "Check": {"CheckID": "uplink", "Status": status},
+        });
+        let is_taken = rpc.call::<_, Value>(method, &args).await.is_ok();
+        let state = server.store().state();
+        (is_taken, state.node("app").unwrap().checks.get("uplink").unwrap().status().to_owned())
+    };
+    for (method, run, count, status, is_taken, stored) in [
+        ("Catalog.Register", 7, 1, WARNING, true, WARNING),
+        ("Catalog.Register", 7, 4, PASSING, true, PASSING),
+        ("Catalog.Register", 7, 2, CRITICAL, false, PASSING),
+        ("Catalog.Deregister", 7, 3, CRITICAL, false, PASSING),
+        // Consul's agents and boards send no number.
+        ("Catalog.Register", 0, 0, WARNING, true, WARNING),
+        ("Catalog.Register", 5, 1, CRITICAL, true, CRITICAL),
+    ] {
+        assert_eq!(write(method, run, count, status).await, (is_taken, stored.to_owned()), "{method} {run} {count}");
+    }
+}
