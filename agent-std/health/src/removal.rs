@@ -116,7 +116,8 @@ impl Found<'_> {
             may_be_denied: self.node.is_none(),
             ..Step::of_node(self.name, "PUT", "/v1/catalog/deregister".to_owned())
         };
-        self.member.map(Step::prune).into_iter().chain([deregister, Step::forget_id(self.name)]).collect()
+        let keys = [Step::forget_id(self.name), Step::forget_key(self.name, &crate::restarts::order_key(self.name))];
+        self.member.map(Step::prune).into_iter().chain([deregister]).chain(keys).collect()
     }
 }
 
@@ -130,7 +131,11 @@ impl Step {
     /// Deletes the key with the node ID of a board that has left, so that the next one may have another. The key only exists after
     /// a leave, and only counts while the node is missing.
     pub fn forget_id(name: &str) -> Self {
-        Step { may_be_denied: true, ..Step::of_node(name, "DELETE", format!("/v1/kv/{}", escape_path(&id_key(name)))) }
+        Step::forget_key(name, &id_key(name))
+    }
+
+    fn forget_key(name: &str, key: &str) -> Self {
+        Step { may_be_denied: true, ..Step::of_node(name, "DELETE", format!("/v1/kv/{}", escape_path(key))) }
     }
 
     /// Records that the token with this secret is deleted on purpose, so that `device restore` does not bring it back.
@@ -173,7 +178,12 @@ mod tests {
     #[test]
     fn the_token_goes_first_and_the_policy_last() {
         let removal = Removal::new(OVEN, true, Some(NodeKind::Board), Some(&acls())).unwrap();
-        let node = ["/v1/agent/force-leave/Oven", "/v1/catalog/deregister", "/v1/kv/lictor/board-ids/oven"];
+        let node = [
+            "/v1/agent/force-leave/Oven",
+            "/v1/catalog/deregister",
+            "/v1/kv/lictor/board-ids/oven",
+            "/v1/kv/lictor/restarts/oven",
+        ];
         assert_eq!(paths(&removal), [&["/v1/acl/token/t"], &node[..], &["/v1/acl/policy/p"]].concat());
         assert!(removal.outcome.still_alive);
         assert!(!removal.outcome.similar_token_stays);

@@ -14,6 +14,15 @@ const WITHIN: u64 = 24 * 3600 * 1000;
 /// The problem lasts at least this long after the last restart, in milliseconds.
 const QUIET: u64 = 15 * 60 * 1000;
 
+/// The prefix of the keys of [`order_key`].
+const ORDER_KEYS: &str = "lictor/restarts/";
+
+/// Returns the key that announces a restart by cable, whose reason the board cannot know. Its value is the [`Start::id`] of the
+/// start that this ends. It is a stored format.
+pub fn order_key(node: &str) -> String {
+    format!("{ORDER_KEYS}{}", node.to_ascii_lowercase())
+}
+
 /// A start of a board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Start<'a> {
@@ -47,6 +56,11 @@ impl<'a> Start<'a> {
     /// Whether an operator or an update has caused it.
     pub fn is_planned(self) -> bool {
         matches!(self.reason, "requested" | "update")
+    }
+
+    /// Whether a cable can have caused it. A crash is no part of an order.
+    pub fn may_be_by_cable(self) -> bool {
+        matches!(self.reason, "power-on" | "pin" | "software" | "watchdog" | "unknown")
     }
 
     /// The number of starts since the one with this ID, or 0 if that is unknown.

@@ -39,13 +39,13 @@ use agent_base::{
     sync::lock,
 };
 use agent_core::pool::MemberStatus;
-use agent_health::{Awaited, Denied, registration};
+use agent_health::{Awaited, Denied, registration, restarts::Start};
 use agent_rpc::RpcError;
 use agent_store::{
     consensus::ConsensusView,
     raft::{self, Suffrage},
     state::{
-        NodeEntry,
+        NodeEntry, State,
         command::{Command, Outcome},
     },
 };
@@ -54,7 +54,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::{remote, server::Server, session_expiry};
+use crate::{ordered_restarts, remote, server::Server, session_expiry};
 
 /// Name of the logger that Consul's servers use.
 pub(crate) const LOG: &str = "agent.server";
@@ -125,7 +125,7 @@ pub async fn run(
         if let Some(MemberNews::Changed(member)) = &event
             && member.status == MemberStatus::Failed
             && !remote::is_remote(&leader.server.store().state(), &member.name)
-            && leader.flaps().failed(&member.name, Instant::now())
+            && leader.count_failure(&member.name)
         {
             flaps.fetch_add(1, Ordering::Relaxed);
         }
@@ -223,6 +223,24 @@ impl Leader {
 
     fn flaps(&self) -> MutexGuard<'_, flap::Flaps> {
         lock(&self.flaps)
+    }
+
+    /// Counts a failure of a member. Returns whether it is held critical now.
+    fn count_failure(&self, name: &str) -> bool {
+        let state = self.server.store().state();
+        let start = self.note_start(&state, name);
+        let interrupted = start.map(|start| flap::Interrupted {
+            start: start.id.to_owned(),
+            is_ordered: ordered_restarts::ends(&state, name, start.id),
+        });
+        self.flaps().failed(name, interrupted, Instant::now())
+    }
+
+    /// Passes the latest start of a board to flap damping, and returns it.
+    fn note_start<'a>(&self, state: &'a State, name: &str) -> Option<Start<'a>> {
+        let start = Start::of(&state.node(name)?.into())?;
+        self.flaps().started(name, start);
+        Some(start)
     }
 
     fn refused(&self) -> MutexGuard<'_, HashSet<String>> {
@@ -383,6 +401,7 @@ impl Leader {
             };
             self.server.propose(Command::Deregister(request)).await?;
         }
+        self.note_start(&state, &member.name);
         let held = self.flaps().held(member, Instant::now());
         let denied = Denied::of(member).map(|denied| format!("{ALIVE}, but {}", denied.text()));
         let health = known.and_then(|entry| entry.checks.get(SERF_HEALTH));

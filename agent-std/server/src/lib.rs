@@ -11,6 +11,7 @@ pub mod fake_consensus;
 mod findings;
 pub mod leader;
 pub mod listener;
+pub mod ordered_restarts;
 pub mod primary_tokens;
 mod recorded;
 pub mod remote;
@@ -25,5 +26,6 @@ mod tests;
 #[cfg(test)]
 mod tls_tests;
 pub mod watched;
+mod write_order;
 
 pub use channel::port as board_port;

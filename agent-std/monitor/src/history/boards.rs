@@ -11,8 +11,9 @@ use agent_health::{
     restarts::{self, Start},
     updates,
 };
+use agent_server::ordered_restarts;
 use agent_store::state::{
-    NodeEntry,
+    NodeEntry, State,
     history::{BoardMarks, Update, shorten},
 };
 
@@ -22,7 +23,13 @@ use crate::observer::outline;
 const MAX_VALUE: usize = 96;
 
 /// Adds the events of a node to `update`, and brings its marks up to date. `earlier` is its version before.
-pub(super) fn follow(entry: &NodeEntry, earlier: Option<&NodeEntry>, update: &mut Update, now: StoredTime) {
+pub(super) fn follow(
+    state: &State,
+    entry: &NodeEntry,
+    earlier: Option<&NodeEntry>,
+    update: &mut Update,
+    now: StoredTime,
+) {
     let (node, mut marks) = (outline(entry), update.board.take().unwrap_or_default());
     let mut add = |what, name, status, cause: &str| {
         update.ended.push(StoredEntry { what, name, status, cause, start: now, end: now, ..<_>::default() }.owned());
@@ -40,15 +47,17 @@ pub(super) fn follow(entry: &NodeEntry, earlier: Option<&NodeEntry>, update: &mu
         None => earlier.and_then(|earlier| Start::by_uptime(&outline(earlier), &node)),
     };
     if let Some(restart) = restart {
-        let reason = shorten(restart.reason, MAX_VALUE);
+        let is_by_cable = restart.may_be_by_cable() && ordered_restarts::ends(state, &entry.node.node, &marks.start);
+        let is_planned = is_by_cable || restart.is_planned();
+        let reason = if is_by_cable { "new settings by cable".to_owned() } else { shorten(restart.reason, MAX_VALUE) };
         let cause = match restart.count_since(&marks.start) {
             ..=1 => reason.clone(),
             count => format!("{reason} (the last of {count} restarts)"),
         };
-        let status = if restart.is_planned() { Severity::Passing } else { Severity::Warning };
+        let status = if is_planned { Severity::Passing } else { Severity::Warning };
         add(EntryType::Restart, "restart", status, &cause);
         marks.started = now;
-        if !restart.is_planned() {
+        if !is_planned {
             marks.restarts.push(now);
             marks.restarts.drain(..marks.restarts.len().saturating_sub(restarts::COUNT));
             marks.reason = reason;

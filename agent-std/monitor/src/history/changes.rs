@@ -9,7 +9,7 @@ use agent_base::{
 use agent_health::{Finding, ProblemKind, Severity, Symptom};
 use agent_store::state::{
     NodeChange, NodeEntry, NodePart, Nodes, State,
-    history::{HistoryTable, Scope, Update, shorten, stored_id},
+    history::{Scope, Update, shorten, stored_id},
 };
 
 use super::{boards, drafts::Drafts, problems::Unlisted, services::Services};
@@ -59,7 +59,7 @@ impl Changes {
     pub fn begin(state: &State, findings: Vec<Finding>, gap_start: StoredTime, now: StoredTime) -> (Self, Vec<Update>) {
         let table = state.history();
         let mut changes = Changes::default();
-        let mut drafts = Drafts::new(table);
+        let mut drafts = Drafts::new(state);
         let moment = Moment { first_unix: Some(table.timeline().shown(now)), ..moment(now) };
         for (key, entry) in Nodes::default().advance(state) {
             changes.follow_board(&key, entry.as_deref(), now, &mut drafts);
@@ -84,18 +84,12 @@ impl Changes {
         (changes, drafts.finish())
     }
 
-    /// Returns what has changed since the last call. `table` has all earlier updates.
-    pub fn follow(
-        &mut self,
-        table: &HistoryTable,
-        steps: Vec<Step>,
-        findings: Vec<Finding>,
-        now: StoredTime,
-    ) -> Vec<Update> {
-        let mut drafts = Drafts::new(table);
+    /// Returns what has changed since the last call. `state` has all earlier updates.
+    pub fn follow(&mut self, state: &State, steps: Vec<Step>, findings: Vec<Finding>, now: StoredTime) -> Vec<Update> {
+        let mut drafts = Drafts::new(state);
         self.follow_steps(steps, &mut drafts);
         self.observer.set_findings(findings);
-        self.services.mark_due(table, &self.observer, now);
+        self.services.mark_due(state.history(), &self.observer, now);
         self.record_changed(When::exactly(now), &mut drafts);
         // A check that never got a result has failed from the start.
         self.observer.expire_waits(moment(now).time);
@@ -131,7 +125,13 @@ impl Changes {
     /// Compares a new version of a node with the one that the observer still has.
     fn follow_board(&self, key: &NodeKey, entry: Option<&NodeEntry>, time: StoredTime, drafts: &mut Drafts<'_>) {
         if let Some(entry) = entry {
-            boards::follow(entry, self.observer.node(key), drafts.of(Scope::Node, &entry.node.node, time), time);
+            boards::follow(
+                drafts.state(),
+                entry,
+                self.observer.node(key),
+                drafts.of(Scope::Node, &entry.node.node, time),
+                time,
+            );
         }
     }
 

@@ -6,7 +6,10 @@ use agent_base::{
     clock::StoredTime,
     model::{Recorded, StoredEntry},
 };
-use agent_store::state::history::{FORMAT, HistoryChange, HistoryTable, Scope, Update};
+use agent_store::state::{
+    State,
+    history::{FORMAT, HistoryChange, HistoryTable, Scope, Update},
+};
 
 use crate::observer::{NodeKey, key_of};
 
@@ -21,13 +24,18 @@ const MAX_ENDED: usize = 400;
 
 /// The stored history, and on top of it what one pass has changed.
 pub(super) struct Drafts<'a> {
+    state: &'a State,
     table: &'a HistoryTable,
     updates: BTreeMap<(Scope, NodeKey), Update>,
 }
 
 impl<'a> Drafts<'a> {
-    pub fn new(table: &'a HistoryTable) -> Self {
-        Drafts { table, updates: BTreeMap::new() }
+    pub fn new(state: &'a State) -> Self {
+        Drafts { state, table: state.history(), updates: BTreeMap::new() }
+    }
+
+    pub fn state(&self) -> &'a State {
+        self.state
     }
 
     pub fn table(&self) -> &'a HistoryTable {

@@ -123,7 +123,7 @@ impl Recorder {
             Step { time, nodes }
         };
         let steps = steps.into_iter().map(dated).collect();
-        let updates = changes.follow(state.history(), steps, self.server.findings(now.unix), recorded.until);
+        let updates = changes.follow(&state, steps, self.server.findings(now.unix), recorded.until);
         let commands = commands(updates, state.history(), recorded);
         drop(state);
         self.write(commands, recorded).await?;

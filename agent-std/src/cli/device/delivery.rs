@@ -8,7 +8,7 @@ use super::{
     cable::{
         emulated::Emulator,
         hardware::{self, Hardware},
-        joining::Waiter,
+        joining::{self, Waiter},
         model::{Kind, Model},
     },
     error::Error,
@@ -185,6 +185,7 @@ impl Request<'_> {
         } else if !is_same_board {
             waiter.accept_present_start();
         }
+        waiter.announce_restart();
         let path = folder::board(self.directory(), &name).join(BOARD_IMAGE);
         let previous = fs::read(&path).ok();
         let mut start = |context: &mut Context<'_>| -> Result<String, Error> {
@@ -214,6 +215,9 @@ impl Request<'_> {
             }
             Ok(Some(start(context)))
         })?;
+        if flashed.is_err() {
+            joining::forget_restart(&self.access.client, &name);
+        }
         let joined = match flashed {
             Err(cause) | Ok(Some(Err(cause))) if self.intent == Intent::Add => {
                 return Err(self.give_up(&mut registry, change, cause));

@@ -8,10 +8,11 @@ use std::{
 use agent_base::{
     model::{PASSING, SERF_HEALTH, WARNING},
     text::one_line,
+    url::escape_path,
 };
 use agent_core::agent::START_KEY;
 use agent_embedded::report::BOARD;
-use agent_health::registration::UNREGISTERED;
+use agent_health::{registration::UNREGISTERED, restarts};
 use serde_json::Value;
 
 use super::emulated::Emulator;
@@ -81,6 +82,15 @@ impl Seen {
     }
 }
 
+/// Takes back [`Waiter::announce_restart`], for a board that was not flashed.
+pub(crate) fn forget_restart(client: &Client, name: &str) {
+    let _ = client.delete(&order_path(name), &[]);
+}
+
+fn order_path(name: &str) -> String {
+    format!("/v1/kv/{}", escape_path(&restarts::order_key(name)))
+}
+
 /// Waits for one board.
 pub(crate) struct Waiter<'a> {
     client: &'a Client,
@@ -102,6 +112,15 @@ impl<'a> Waiter<'a> {
         let old_start =
             Some(before.meta(START_KEY).to_owned()).filter(|start| !start.is_empty() && before.has_joined());
         Ok(Waiter { client, name, timeout, interrupt, old_start })
+    }
+
+    /// Tells the servers that the next start is planned, because the board cannot know that. Without the right to that key, the
+    /// restart only counts as unplanned.
+    pub fn announce_restart(&self) {
+        if let Some(start) = &self.old_start {
+            let id = start.split(' ').next().unwrap_or_default();
+            let _ = self.client.put(&order_path(self.name), &[], id.to_owned());
+        }
     }
 
     /// For a board that does not restart, or that has a new node.
