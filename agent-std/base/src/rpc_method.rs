@@ -50,6 +50,7 @@ impl RpcMethod {
             | "ACL.TokenDelete"
             | "ACL.TokenSet"
             | "Board.Request"
+            | "Catalog.EndLoss"
             | "ConfigEntry.Apply"
             | "ConfigEntry.Delete"
             | "ConnectCA.ConfigurationSet"

@@ -121,7 +121,7 @@ pub(super) struct Shared {
     leave_result: watch::Sender<Option<Result<(), LeaveError>>>,
     /// The results of checks before and after a restart.
     pub results: LastResults,
-    pub reaped: tokio::sync::Mutex<registrations::reaped::ReapedServices>,
+    pub removals: tokio::sync::Mutex<registrations::removals::Removals>,
     /// The servers refuse the token of this agent's gateway for devices.
     pub is_powerless: watch::Sender<bool>,
 }
@@ -162,7 +162,7 @@ impl Local {
             wish: Notify::new(),
             leave_result: watch::Sender::new(None),
             results: LastResults::default(),
-            reaped: <_>::default(),
+            removals: <_>::default(),
             is_powerless: watch::Sender::new(false),
         });
         let own = Arc::new(OwnTokens::new(&config));

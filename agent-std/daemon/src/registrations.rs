@@ -26,7 +26,6 @@ use agent_core::{
 
 use self::{
     persisted::{Entry, EntryKind, Key, PersistedRegistrations, with_reports},
-    reaped::ReapedServices,
     tidy::Live,
 };
 use super::{
@@ -48,8 +47,9 @@ pub(crate) mod denied;
 mod first_runs;
 pub(crate) mod first_sync;
 pub(crate) mod from_consul;
+mod id_file;
 pub(crate) mod persisted;
-pub(crate) mod reaped;
+pub(crate) mod removals;
 mod sidecar_ports;
 mod sidecars;
 mod stored;
@@ -93,9 +93,12 @@ impl Local {
         invalid.extend(self.add(config, &config.definitions, &mut known).await);
         self.announce_config(&invalid).await;
         self.restore_checks(config, &mut persisted, rest).await;
-        *self.shared.reaped.lock().await = ReapedServices::restore(config, &self.handle).await;
+        let mut removals = self.shared.removals.lock().await;
+        removals.restore(config, &self.handle).await;
+        removals.follow_config(config, &self.handle).await;
+        drop(removals);
         self.tidy(&mut persisted).await;
-        self.run_critical_checks().await;
+        self.begin_first_runs().await;
     }
 
     /// Registers what `config` defines, except for items that are `known` with the same definition. If the core refuses

@@ -152,6 +152,7 @@ fn line(entry: &HistoryEntry, now: u64) -> Vec<String> {
     let lasted = |end: u64| precise_span(Duration::from_millis(end.saturating_sub(entry.start)));
     let duration = match (entry.what, entry.end) {
         (EntryType::Restart | EntryType::Update | EntryType::Replaced, _) => "-".to_owned(),
+        (EntryType::Removed, end) if end == entry.start => "-".to_owned(),
         (_, 0) => format!("{}, ongoing", lasted(now)),
         (_, end) => lasted(end),
     };

@@ -91,7 +91,8 @@ pub(super) const DEREGISTER: Spec = Spec {
     path: "services deregister",
     synopsis: "Deregister services with the local agent",
     usage: "[options] [FILE...]",
-    about: "Deregisters the services of configuration files, or one by its id. That may also be a watched host.\n\n\
+    about: "Deregisters the services of configuration files, or one by its id. That may also be a watched host, or the \
+            name of a lost service.\n\n\
             $ {cmd} services deregister -id=web",
     kind: CommandKind::Leaf {
         flags: |command| {
@@ -201,6 +202,15 @@ fn deregister(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
                 id if id.is_empty() => text(service, "name"),
                 id => id,
             };
+            if let [name] = &files[..]
+                && !name.contains(['/', '.'])
+                && !Path::new(name).exists()
+            {
+                return Err(format!(
+                    "There is no file {name}. To deregister the service of that name, write -id={name}"
+                )
+                .into());
+            }
             from_files(&files)?.iter().map(id).collect()
         }
     };
@@ -334,6 +344,9 @@ mod tests {
                 &["services", "deregister", "-id=a", "x"],
                 "Service deregistration requires arguments or -id, not both.\n",
             ),
+            (&["services", "deregister", "printer"], {
+                "There is no file printer. To deregister the service of that name, write -id=printer\n"
+            }),
             (&["services", "register", "/no.json"], {
                 "Error: config: Open failed on /no.json. open /no.json: no such file or directory\n"
             }),

@@ -60,14 +60,20 @@ pub fn voters(raft: &Value) -> usize {
 
 /// Asks a server whether it is leaving, as the other servers do.
 pub fn confirms_leave(rpc: SocketAddr) -> Result<bool> {
-    /// The first byte of a connection for plain calls.
-    const PLAIN_RPC: u8 = 0;
     /// The field `Leaves` with the value true, in MessagePack.
     const LEAVES: &[u8] = b"\xa6Leaves\xc3";
+    let reply = call(rpc, "Status.Member", json!({}))?;
+    Ok(reply.windows(LEAVES.len()).any(|field| field == LEAVES))
+}
+
+/// Makes an RPC call without TLS, and returns the header and the body of its reply, in MessagePack.
+pub fn call(rpc: SocketAddr, method: &str, args: Value) -> Result<Vec<u8>> {
+    /// The first byte of a connection for plain calls.
+    const PLAIN_RPC: u8 = 0;
     let mut stream = TcpStream::connect(rpc)?;
     stream.set_read_timeout(Some(SETTLE_TIMEOUT))?;
     stream.write_all(&[PLAIN_RPC])?;
-    for part in [json!({"ServiceMethod": "Status.Member", "Seq": 1}), json!({})] {
+    for part in [json!({"ServiceMethod": method, "Seq": 1}), args] {
         stream.write_all(&message(|w| pack(w, &part)))?;
     }
     let (mut reply, mut byte) = (Vec::new(), [0]);
@@ -75,7 +81,7 @@ pub fn confirms_leave(rpc: SocketAddr) -> Result<bool> {
         stream.read_exact(&mut byte)?;
         reply.extend(byte);
     }
-    Ok(reply.windows(LEAVES.len()).any(|field| field == LEAVES))
+    Ok(reply)
 }
 
 /// Stops an agent with SIGTERM, starts it again, and waits until it knows a leader.

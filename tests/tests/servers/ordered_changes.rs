@@ -1,1 +1,185 @@
-//! What the user has ordered is no problem: a retired service, a restart, a removal.
+//! What the user has ordered is no problem: a retired service, a restart, a removal. What has died stays one until then.
+
+use std::{fs, time::Duration};
+
+use agent_tests::{
+    Result,
+    cli::has,
+    cluster::{Agent, Cluster, ROOT, Role, START_TIMEOUT, Status},
+    http::{list, text},
+    qemu::MPS2_AN386,
+    scenario::steps,
+    subject::Program,
+    wait,
+};
+use serde_json::{Value, json};
+
+fn until(what: &str, look: impl FnMut() -> Result<()>) -> Result<()> {
+    wait::until(what, START_TIMEOUT, look)
+}
+
+/// Checks the exit code of `status -check`.
+fn has_status(cluster: &Cluster, code: i32) -> Result<()> {
+    let outcome = cluster.manager().outcome("status -check")?;
+    wait::check(outcome.code == code, || outcome.text())
+}
+
+fn has_voters(cluster: &Cluster, count: usize) -> Result<()> {
+    let servers = cluster.get("/v1/operator/raft/configuration")?["Servers"].take();
+    let are_voters = list(&servers).iter().all(|server| server["Voter"] == true);
+    wait::check(list(&servers).len() == count && are_voters, || servers.to_string())
+}
+
+fn lacks_node(cluster: &Cluster, name: &str) -> Result<()> {
+    let node = cluster.get(&format!("/v1/catalog/node/{name}"))?;
+    wait::check(node.is_null(), || node.to_string())
+}
+
+fn history(cluster: &Cluster) -> Result<Vec<Value>> {
+    Ok(list(&cluster.get("/v1/health/history")?["Entries"]).to_vec())
+}
+
+/// Makes the servers take a service for lost, as its agent does after `deregister_critical_service_after`.
+fn lose(cluster: &Cluster, node: &str, service: &str) -> Result<()> {
+    let removal = json!({"Node": node, "ServiceID": service, "Reason": "critical", "Token": ROOT});
+    steps::call(cluster.server().rpc(), "Catalog.Deregister", removal)?;
+    until("the loss", || has(&cluster.manage("status")?, "no instance left"))
+}
+
+#[test]
+fn a_service_whose_file_was_deleted_is_retired_and_an_invalid_one_is_not() -> Result<()> {
+    let services = json!([{"name": "wiki"}, {"name": "shop"}]);
+    let mut cluster = Cluster::plain().start()?;
+    let client = cluster.add_client(Program::Lictor, &json!({"services": services, "leave_on_terminate": false}))?;
+    let (name, file) = (client.name.clone(), client.data("configured-services.json"));
+    cluster.node(&name).wait_for_service("shop")?;
+    cluster.node(&name).wait_for_service("wiki")?;
+    cluster.clients[0].terminate()?;
+    lose(&cluster, &name, "shop")?;
+    lose(&cluster, &name, "wiki")?;
+
+    // The first start finds no server, so the second one must still know what was deleted.
+    cluster.servers[0].kill()?;
+    let client = &mut cluster.clients[0];
+    client.set(&json!({"services": [{"name": "shop", "check": {"http": "http://127.0.0.1:9/"}}]}))?;
+    client.restart()?;
+    until("its start", || client.http.put("/v1/agent/service/register", r#"{"Name": "other"}"#).map(drop))?;
+    client.kill()?;
+    cluster.servers[0].restart()?;
+    cluster.clients[0].restart()?;
+
+    until("the end of one loss", || {
+        let status = cluster.manage("status")?;
+        wait::check(!status.contains("wiki") && status.contains("no instance left"), || status)
+    })?;
+    until("the cleanup", || {
+        let ids = fs::read_to_string(&file)?;
+        wait::check(ids == r#"["shop"]"#, || ids)
+    })
+}
+
+#[test]
+fn deregister_ends_a_loss_and_its_alert_and_leaves_nothing_ongoing() -> Result<()> {
+    let cluster = Cluster::plain().acls().alerts("1s").start()?;
+    let check = json!({"CheckID": "service:shop-1", "Name": "page", "ServiceID": "shop-1", "Status": "critical"});
+    let service = json!({"ID": "shop-1", "Service": "shop"});
+    cluster.put(
+        "/v1/catalog/register",
+        &json!({"Node": "pi", "Address": "10.0.0.9", "Service": service, "Check": check}),
+    )?;
+    cluster.receiver.wait_for_alerts("pi", &["firing"])?;
+    lose(&cluster, "pi", "shop-1")?;
+    cluster.receiver.wait_for_alerts("pi", &["firing", "firing"])?;
+    has(&cluster.manage("status")?, "services deregister")?;
+
+    has(&cluster.manage("services deregister -id=shop-1")?, "no longer counts as lost")?;
+    has_status(&cluster, 0)?;
+    let end = cluster.receiver.wait_for_alerts("pi", &["firing", "firing", "resolved"])?;
+    assert_eq!(end["alerts"][0]["removed"], true, "{end}");
+
+    cluster.put("/v1/catalog/deregister", &json!({"Node": "pi"}))?;
+    until("the removal", || has(&cluster.manage("history")?, "not in the catalog"))?;
+    for command in ["history", "history pi", "history -service=shop"] {
+        let shown = cluster.manage(command)?;
+        assert!(!shown.contains("ongoing"), "{shown}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_check_that_starts_as_passing_runs_soon_after_the_start() -> Result<()> {
+    let check = json!({"name": "raid", "tcp": "127.0.0.1:9", "interval": "24h", "status": "passing"});
+    let server = Cluster::plain().settings(json!({"checks": [check]})).start_server()?;
+    server.node(&server.name).wait_for_check("raid", "critical")
+}
+
+#[test]
+fn new_settings_by_cable_are_planned_restarts_and_a_power_cut_is_not() -> Result<()> {
+    let cluster = Cluster::set_up().start()?;
+    let firmware = format!("-firmware={}", MPS2_AN386.firmware().display());
+    let changed = (|| {
+        cluster.run(&["device", "setup", "-board=emulated", &firmware, "oven"])?;
+        for room in ["kitchen", "attic", "cellar"] {
+            cluster.run(&format!("device set oven -node-meta=room:{room}"))?;
+        }
+        cluster.run("device stop oven")?;
+        cluster.run("device start oven")?;
+        until("four restarts", || {
+            let restarts = history(&cluster)?.into_iter().filter(|entry| entry["Type"] == "restart");
+            let statuses = Vec::from_iter(restarts.map(|entry| text(&entry, "Status").to_owned()));
+            wait::check(statuses == ["warning", "passing", "passing", "passing"], || format!("{statuses:?}"))
+        })
+    })();
+    // This ends the emulator.
+    cluster.run("device remove oven")?;
+    changed
+}
+
+/// Kills a follower, and returns it once the catalog has it as failed.
+fn kill_follower(cluster: &mut Cluster) -> Result<Agent> {
+    let follower = (cluster.leader()? + 1) % cluster.servers.len();
+    let mut dead = cluster.servers.remove(follower);
+    dead.kill()?;
+    cluster.node(&dead.name).wait_for_check("serfHealth", "critical")?;
+    Ok(dead)
+}
+
+#[test]
+fn dead_servers_of_five_stay_failed_until_a_new_one_replaces_them() -> Result<()> {
+    let autopilot = json!({"autopilot": {"server_stabilization_time": "1s"}, "services": [{"name": "files"}]});
+    let mut cluster = Cluster::plain().servers(5).settings(autopilot).start()?;
+    let first = kill_follower(&mut cluster)?;
+    let mut second = kill_follower(&mut cluster)?;
+    until("the removal of their votes", || has_voters(&cluster, 3))?;
+
+    second.restart()?;
+    cluster.servers.push(second);
+    until("the vote of the one that has returned", || has_voters(&cluster, 4))?;
+    wait::holds("the dead server", Duration::from_secs(3), || {
+        cluster.shows_service(&first.name, "files")?;
+        cluster.sees(&first.name, Status::Failed)?;
+        has_status(&cluster, 2)
+    })?;
+
+    let join = json!({"retry_join": [cluster.server().address()]});
+    cluster.servers.push(cluster.start_agent(Program::Lictor, Role::Server(5), &join)?);
+    until("the new server's vote", || has_voters(&cluster, 5))?;
+    until("the removal", || lacks_node(&cluster, &first.name))?;
+    until("a healthy cluster", || has_status(&cluster, 0))
+}
+
+#[test]
+fn force_leave_removes_the_vote_of_a_server_that_gossip_has_forgotten() -> Result<()> {
+    let mut cluster = Cluster::plain().servers(3).start()?;
+    let dead = kill_follower(&mut cluster)?;
+    cluster.restart()?;
+    until("its vote", || has_voters(&cluster, 3))?;
+    let live = cluster.servers[1].name.clone();
+    cluster.servers[0].node(&live).wait_for_check("serfHealth", "passing")?;
+
+    cluster.manage(&["force-leave", &live])?;
+    has_voters(&cluster, 3)?;
+    cluster.manage(&["force-leave", &dead.name])?;
+    has_voters(&cluster, 2)?;
+    lacks_node(&cluster, &dead.name)
+}

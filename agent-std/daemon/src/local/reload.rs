@@ -163,8 +163,9 @@ impl Local {
         persisted.retain(|key| !known.contains_key(key));
         waiting.retain(|entry| persisted.has(&entry.key()));
         self.restore_checks(config, &mut persisted, waiting).await;
+        self.shared.removals.lock().await.follow_config(config, &self.handle).await;
         self.tidy(&mut persisted).await;
-        self.run_critical_checks().await;
+        self.begin_first_runs().await;
         Ok(invalid)
     }
 

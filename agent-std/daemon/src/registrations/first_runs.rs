@@ -1,4 +1,4 @@
-//! When critical checks run after a start or a reload: soon, but not all at once.
+//! When checks without a good result run after a start or a reload: soon, but not all at once.
 
 use std::sync::Arc;
 
@@ -16,21 +16,34 @@ impl Local {
     /// Runs critical checks once more after the start, because the agent is often ready before the services that it checks.
     pub async fn repeat_first_runs(self: Arc<Self>) {
         tokio::time::sleep(SECOND_RUN).await;
-        self.run_critical_checks().await;
+        self.run_soon(is_critical).await;
     }
 
-    /// Runs the critical checks, which have no result yet or an old one. The core would spread them over their intervals,
-    /// and until then their services would be missing in DNS and cause alerts.
-    pub(crate) async fn run_critical_checks(&self) {
-        let hasten = |agent: &mut Agent<'_>, now: Instant| {
-            let critical = agent.local().checks().filter(|it| it.health() == Health::Critical && runs(it));
-            for (id, delay) in delays(critical.map(|check| (check.id().to_owned(), check.interval())).collect()) {
+    /// Runs the checks that have no result yet, whatever their initial status, and the critical ones. The core would spread
+    /// them over their intervals. Until then, a failure would be hidden, or a healthy service would be missing in DNS.
+    pub(crate) async fn begin_first_runs(&self) {
+        self.run_soon(|check| is_critical(check) || lacks_result(check)).await;
+    }
+
+    async fn run_soon(&self, is_due: fn(&Check<'_>) -> bool) {
+        let hasten = move |agent: &mut Agent<'_>, now: Instant| {
+            let due = agent.local().checks().filter(|check| is_due(check) && runs(check));
+            for (id, delay) in delays(due.map(|check| (check.id().to_owned(), check.interval())).collect()) {
                 agent.run_check_by(now, &id, now + delay);
             }
         };
         // It only fails if the agent stops.
         let _ = self.command(hasten).await;
     }
+}
+
+fn is_critical(check: &Check<'_>) -> bool {
+    check.health() == Health::Critical
+}
+
+/// A result from before a short restart has an output.
+fn lacks_result(check: &Check<'_>) -> bool {
+    !check.has_run() && check.output().is_empty()
 }
 
 fn runs(check: &Check<'_>) -> bool {

@@ -23,8 +23,8 @@ use crate::{
 
 /// Time between a change in the core and the cleanup after it, so that one cleanup handles several changes.
 const DELAY: Duration = Duration::from_secs(1);
-/// Time between two checks whether the catalog has removed the services that were critical for too long.
-const REAPED_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two checks whether the catalog has removed the services that were reaped or retired.
+const REMOVALS_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Local {
     /// Returns the keys of a service, of its sidecar and of the checks that both have now: all that a change of the
@@ -68,7 +68,7 @@ async fn clean_all(
     clean(handle, scripts, shared, keys, persisted).await;
     shared.announce(ServiceChange::Any);
     // The reason must be durable before the registration is gone.
-    shared.reaped.lock().await.save(handle).await;
+    shared.removals.lock().await.save(handle).await;
     if let Err(error) = persisted.commit().await {
         log::error!("{error}");
     }
@@ -112,10 +112,10 @@ async fn clean(
 pub(crate) async fn follow(handle: Handle<AgentKind>, scripts: Scripts, shared: Arc<Shared>) {
     let mut notices = handle.subscribe();
     loop {
-        let has_file = shared.reaped.lock().await.exists();
+        let is_pending = shared.removals.lock().await.are_pending();
         let notice = tokio::select! {
             notice = notices.recv() => notice,
-            () = tokio::time::sleep(REAPED_INTERVAL), if has_file => Ok(Notice::Local),
+            () = tokio::time::sleep(REMOVALS_INTERVAL), if is_pending => Ok(Notice::Local),
         };
         match notice {
             Ok(Notice::Local | Notice::Lagged) | Err(RecvError::Lagged(_)) => {}
@@ -127,8 +127,8 @@ pub(crate) async fn follow(handle: Handle<AgentKind>, scripts: Scripts, shared: 
         if handle.with(|agent, _| agent.take_reaped()).await == Ok(true) {
             let mut persisted = shared.persisted.lock().await;
             clean_all(&handle, &scripts, &shared, &mut persisted).await;
-        } else if has_file {
-            shared.reaped.lock().await.save(&handle).await;
+        } else if is_pending {
+            shared.removals.lock().await.save(&handle).await;
         }
     }
 }

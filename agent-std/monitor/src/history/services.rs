@@ -164,7 +164,8 @@ impl Services {
         let now = when.now;
         for key in std::mem::take(&mut self.changed) {
             let service = self.by_name.get(&key);
-            let new_loss = self.new_losses.remove(&key).filter(|loss| self.has_room_for(loss));
+            let new_loss =
+                self.new_losses.remove(&key).filter(|loss| !table.is_retired(&key) && self.has_room_for(loss));
             let name = service.map(|service| &service.name).or(new_loss.as_ref().map(|loss| &loss.service));
             if name.is_none() && !drafts.exists(Scope::Service, &key) {
                 continue;
@@ -219,7 +220,9 @@ impl Services {
 }
 
 fn is_still_lost(entry: &StoredEntry, table: &HistoryTable, observer: &Observer, now: StoredTime) -> bool {
-    observer.node(&key_of(&entry.node)).is_some() && entry.start > table.timeline().recorded_before(now, LOST_FOR)
+    !table.is_retired(&entry.service)
+        && observer.node(&key_of(&entry.node)).is_some()
+        && entry.start > table.timeline().recorded_before(now, LOST_FOR)
 }
 
 /// Makes `entry` the open one of a service, unless it only continues that.

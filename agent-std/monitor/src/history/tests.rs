@@ -102,7 +102,7 @@ impl Site {
             }
             let steps =
                 steps.into_iter().map(|step| Step { time: StoredTime(step.unix_millis), nodes: step.nodes }).collect();
-            changes.follow(state.history(), steps, findings, now)
+            changes.follow(&state, steps, findings, now)
         } else {
             let gap_start = self.store.state().history().until();
             self.apply(Command::History(Box::new(HistoryChange { gap_since: Some(gap_start), ..change })));
@@ -156,7 +156,10 @@ fn problems_have_the_times_of_their_transitions_and_a_failed_node_covers_its_che
     assert_eq!([site.times("pi"), site.times("web")], [(32_000, 20_000), (31_000, 21_000)]);
 
     assert_eq!([site.deregister(160, "").pass(161), site.pass(200)], [1, 0]);
-    assert_eq!(site.lines("pi")[3..], ["150-160 pi warning http: 429 again", "160-0 pi warning not in the catalog: "]);
+    assert_eq!(
+        site.lines("pi")[3..],
+        ["150-160 pi warning http: 429 again", "160-160 pi warning not in the catalog: "]
+    );
     assert_eq!(site.times("pi").0, 40_000);
     let recent = HistoryRequest { within: 10_000, ..HistoryRequest::default() };
     let recent = select(&site.store.state(), &AllowAll, &recent, StoredTime(200_000), None).unwrap();
@@ -299,6 +302,36 @@ fn the_reason_of_a_removal_decides_and_survives_a_crash_before_the_next_pass() {
         site.pass(300);
         let state = site.store.state();
         assert_eq!([state.history().lost_services().count(), state.history().new_losses().count()], [lost, 0]);
+    }
+}
+
+#[test]
+fn a_requested_removal_ends_a_loss_at_once_and_for_good() {
+    // Whether a pass comes between the loss and its end, whether the instance returns before it, and whether the leader crashes.
+    for case in 0..8 {
+        let [is_recorded, returns, crashes] = [1, 2, 4].map(|bit| case & bit != 0);
+        let mut site = Site::default();
+        site.check(100, "pi", "http", "critical", "500").pass(100);
+        site.deregister_because(160, "web", RemovalReason::Critical);
+        if is_recorded {
+            site.pass(160);
+        }
+        if returns {
+            site.check(161, "pi", "http", "critical", "500");
+        }
+        site.deregister_because(162, "web", RemovalReason::Requested);
+        assert_eq!(site.store.state().history().losses().count(), 0, "{case}");
+        if crashes {
+            site.changes = None;
+        }
+        site.pass(163);
+        site.pass(164);
+        assert_eq!(site.store.state().history().losses().count(), 0, "{case}");
+        assert!(site.read("web", &AllowAll).unwrap().entries.iter().all(|entry| entry.end > 0), "{case}");
+
+        site.check(200, "pi", "http", "critical", "500").pass(200);
+        site.deregister_because(260, "web", RemovalReason::Critical).pass(260);
+        assert_eq!(site.store.state().history().losses().count(), 1, "{case}");
     }
 }
 

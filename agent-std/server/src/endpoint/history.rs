@@ -130,7 +130,11 @@ pub fn select(
             if !is_wanted(record, &entry) {
                 continue;
             }
-            let entry = StoredEntry { node, ..entry };
+            let mut entry = StoredEntry { node, ..entry };
+            // It is stored as open, because that time must not count as available.
+            if entry.what == EntryType::Removed && entry.is_open() {
+                entry.end = entry.start;
+            }
             // The filter comes second, or a search would show what hidden entries contain.
             if !is_shown || !(entry.service.is_empty() || may.reads(Resource::Service(entry.service))) {
                 history.hidden = true;

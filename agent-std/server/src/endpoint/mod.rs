@@ -20,6 +20,7 @@ mod internal;
 mod keyring;
 mod kv;
 mod listing;
+mod losses;
 mod operator;
 pub(crate) mod permissions;
 mod query;
@@ -96,6 +97,7 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Board.Wake" => Box::pin(control::wake(call)),
         "Catalog.Register" => Box::pin(catalog::register(call)),
         "Catalog.Deregister" => Box::pin(catalog::deregister(call)),
+        "Catalog.EndLoss" => Box::pin(losses::end(call)),
         "Catalog.ListDatacenters" => Box::pin(ready(catalog::list_datacenters(call))),
         "Catalog.ListNodes" => Box::pin(catalog::list_nodes(call)),
         "Catalog.ListServices" => Box::pin(service_names::list(call)),

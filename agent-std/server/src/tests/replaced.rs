@@ -118,3 +118,19 @@ async fn any_registration_of_a_board_moves_its_node_if_its_token_may_write_that(
         assert_eq!(json!([node.address, node.meta]), json!([address, {"board": "pico-w"}]));
     }
 }
+
+#[tokio::test]
+async fn only_a_token_that_may_write_a_lost_service_ends_its_loss() {
+    let (rpc, server, board) = site().await;
+    let reader = token(&rpc, "reader", r#"service "db" { policy = "read" }"#).await;
+    ask(&rpc, "Catalog.Deregister", MASTER, json!({"Node": "nas", "ServiceID": "db", "Reason": "critical"})).await;
+    let end = async |token: &str, node: &str| {
+        ask(&rpc, "Catalog.EndLoss", token, json!({"Node": node, "ServiceID": "DB"})).await
+    };
+    assert_eq!([end(&board, "").await, end(&reader, "").await, end(MASTER, "oven").await], ["", DENIED, ""]);
+    // A board may remove anything from its own node.
+    ask(&rpc, "Catalog.Deregister", &board, json!({"Node": "oven", "ServiceID": "db", "Reason": "requested"})).await;
+    assert!(server.store().state().history().loss("db").is_some());
+    assert_eq!(end(MASTER, "").await, "db");
+    assert!(server.store().state().history().loss("db").is_none());
+}

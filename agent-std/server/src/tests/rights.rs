@@ -125,6 +125,7 @@ const OTHERS: &[&str] = &[
     "Board.Poll",
     "Board.Request",
     "Board.Wake",
+    "Catalog.EndLoss",
     "ConfigEntry.Apply",
     "ConfigEntry.Delete",
     "DiscoveryChain.Get",

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use agent_base::model::{
-    CRITICAL, DeregisterRequest, HealthCheck, Node, NodeService, PASSING, RegisterRequest, SERF_HEALTH, Weights,
-    is_maintenance,
+    CRITICAL, DeregisterRequest, HealthCheck, Node, NodeService, PASSING, RegisterRequest, RemovalReason, SERF_HEALTH,
+    Weights, is_maintenance,
 };
 
 use super::{
@@ -52,7 +52,10 @@ impl Change {
     pub fn deregister(&mut self, request: &DeregisterRequest) {
         let key = fold(&request.node);
         if !request.service_id.is_empty() {
-            self.note_loss(&key, &request.service_id, request.reason);
+            match request.reason {
+                RemovalReason::Requested => self.end_loss(&key, &request.service_id),
+                reason => self.note_loss(&key, &request.service_id, reason),
+            }
             self.remove_service(&key, &request.service_id);
         } else if !request.check_id.is_empty() {
             self.remove_check(&key, &request.check_id);

@@ -86,6 +86,9 @@ pub(super) struct Head {
     /// By the names of their services in lower case.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     losses: BTreeMap<Name, Arc<Loss>>,
+    /// The lost services that were retired, with the index of that command, until a batch has recorded the end of their loss.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    retired: BTreeMap<Name, u64>,
     /// The services that the last restore has brought back, and why they had been removed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     former_removals: Arc<BTreeMap<Name, RemovalReason>>,

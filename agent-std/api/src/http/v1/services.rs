@@ -1,22 +1,23 @@
 //! `/v1/agent/service…` (http.md §5).
 
 use agent_base::{
+    error_kind::ErrorKind,
     filter::shape,
     go_duration,
     model::{
-        CONNECT_PROXY, CRITICAL, Connect, GATEWAY_KINDS, HealthCheck, LaterFields, Map, NodeService, PASSING, Proxy,
-        SERVICE_MAINTENANCE_NAME, SERVICE_MAINTENANCE_REASON, ServiceAddress, WARNING, Weights,
+        CONNECT_PROXY, CRITICAL, Connect, DeregisterRequest, GATEWAY_KINDS, HealthCheck, LaterFields, Map, NodeService,
+        PASSING, Proxy, SERVICE_MAINTENANCE_NAME, SERVICE_MAINTENANCE_REASON, ServiceAddress, WARNING, Weights,
     },
-    watched::{CheckedBy, Host},
+    watched::{CheckedBy, Host, Report},
 };
 use agent_config::{
     definition::{RawService, Service, remote_scripts_off},
     load, schema,
 };
-use agent_rpc::authorizer::Authorizer;
+use agent_rpc::{RpcError, authorizer::Authorizer};
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     Access, Api, ApiRequest, HttpError, Reply, Resource, Result, begin_maintenance,
@@ -243,11 +244,48 @@ pub(super) async fn deregister(api: &Api, ask: &ApiRequest) -> Result {
     if !is_refused {
         api.local.deregister_service(ask.rest.clone()).await?;
     }
-    if watched::checked_by(ask)?.is_none() {
+    let wants_report = watched::checked_by(ask)?.is_some();
+    // A program only means its own instance, but `lictor services deregister` may be run anywhere.
+    let node = if wants_report { "" } else { &api.settings.node_name };
+    let ended = if known.is_none() { end_loss(api, ask, node).await } else { Ok(None) };
+    let mut notes = Vec::new();
+    match ended {
+        Ok(Some(service)) if wants_report => {
+            let notes = vec![format!("{service} had no instance left, and no longer counts as lost.")];
+            return Ok(Reply::json(&Report { notes, ..Report::default() }));
+        }
+        Ok(Some(_)) => return Ok(Reply::empty()),
+        Ok(None) => {}
+        Err(error) if wants_report && error.is_denied() => return Err(error.into()),
+        Err(error) => notes.push(format!("If it is lost, it may still be: {error}.")),
+    }
+    if !wants_report {
         return if is_refused { Err(unknown(&ask.rest)) } else { Ok(Reply::empty()) };
     }
-    let report = watched::report_of_removal(api, ask, known.as_ref()).await;
+    let mut report = watched::report_of_removal(api, ask, known.as_ref()).await;
+    report.notes.extend(notes);
     if is_refused { Err(HttpError::new(404, report.notes.join(" "))) } else { Ok(Reply::json(&report)) }
+}
+
+/// Ends the loss of the service with the ID in the path, and returns its name. If `node` is not empty, it must have been there.
+async fn end_loss(api: &Api, ask: &ApiRequest, node: &str) -> std::result::Result<Option<String>, RpcError> {
+    if api.local.servers(false).await.is_empty() {
+        return Err(RpcError::NoServers);
+    }
+    let request = DeregisterRequest {
+        datacenter: api.settings.datacenter.clone(),
+        node: node.to_owned(),
+        service_id: ask.rest.clone(),
+        token: ask.token.clone(),
+        ..DeregisterRequest::default()
+    };
+    match timeout(watched::SHORT_WAIT, api.rpc.call::<_, String>("Catalog.EndLoss", &request)).await {
+        Ok(Ok(service)) => Ok(Some(service).filter(|service| !service.is_empty())),
+        // Consul's servers and older ones cannot end a loss.
+        Ok(Err(error)) if error.kind() == ErrorKind::UnknownMethod => Ok(None),
+        Ok(Err(error)) => Err(error),
+        Err(_) => Err(RpcError::NoLeader),
+    }
 }
 
 pub(super) async fn maintenance(api: &Api, ask: &ApiRequest) -> Result {

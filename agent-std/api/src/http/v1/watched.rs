@@ -25,7 +25,7 @@ pub(super) use self::{moving::move_to_servers, register::register};
 use super::{Api, ApiRequest, HttpError, Reply};
 
 /// How long a request that the agent can answer alone waits for the servers.
-const SHORT_WAIT: Duration = Duration::from_secs(2);
+pub(super) const SHORT_WAIT: Duration = Duration::from_secs(2);
 
 /// Returns the value of `?checked-by=`.
 pub(super) fn checked_by(ask: &ApiRequest) -> Result<Option<CheckedBy>, HttpError> {

@@ -1,7 +1,8 @@
 //! Services that lose their last instance while it fails.
 //!
 //! The store notes such a loss with the command that removes the instance, so that no crash comes between the two. The leader's
-//! next batch moves it into the record of the service, and the leader decides when it ends.
+//! next batch moves it into the record of the service, and the leader decides when it ends. A requested removal ends it
+//! at once: the store notes that too, until the next batch.
 
 use std::{sync::Arc, time::Duration};
 
@@ -47,15 +48,35 @@ impl HistoryTable {
     /// The entries of all lost services.
     pub fn losses(&self) -> impl Iterator<Item = &StoredEntry> {
         let new = self.new_losses().filter(|entry| self.recorded_loss(&entry.service).is_none());
-        self.lost_services().filter_map(Record::lost_instance).chain(new)
+        let recorded = self.lost_services().filter(|record| !self.is_retired(&record.name));
+        recorded.filter_map(Record::lost_instance).chain(new)
+    }
+
+    /// The loss that the ID of an instance means: that of its service, or the one of which it was the last instance.
+    pub fn loss_by_id(&self, id: &str) -> Option<&StoredEntry> {
+        let check = stored_id(&format!("service:{id}"));
+        let is_numbered = |entry: &StoredEntry| {
+            entry.check.rsplit_once(':').is_some_and(|(first, number)| first == check && number.parse::<u32>().is_ok())
+        };
+        self.loss(id).or_else(|| self.losses().find(|entry| entry.check == check || is_numbered(entry)))
+    }
+
+    /// Whether a request has ended the loss of a service, and no batch has recorded that yet.
+    pub fn is_retired(&self, service: &str) -> bool {
+        self.head.retired.contains_key(&fold(service))
     }
 
     /// Takes [`super::HistoryChange::losses_until`].
     pub(super) fn forget_recorded_losses(&mut self, until: Option<u64>) {
-        Arc::make_mut(&mut self.head).losses.retain(|_, loss| until.is_some_and(|until| loss.index > until));
+        let head = Arc::make_mut(&mut self.head);
+        head.losses.retain(|_, loss| until.is_some_and(|until| loss.index > until));
+        head.retired.retain(|_, index| until.is_some_and(|until| *index > until));
     }
 
     fn recorded_loss(&self, service: &str) -> Option<&StoredEntry> {
+        if self.is_retired(service) {
+            return None;
+        }
         self.record(Scope::Service, service)?.lost_instance()
     }
 }
@@ -78,6 +99,26 @@ impl Change {
         }
     }
 
+    /// Ends the loss of a service whose removal from the node `key` is requested, unless it has other instances. The node need
+    /// not have the instance `id` any more, if it has had the last one. The removal must follow.
+    pub fn end_loss(&mut self, key: &str, id: &str) {
+        let table = &self.state.history;
+        let instance = self.state.node(key).and_then(|node| node.services.get(id));
+        let loss = match instance {
+            Some(instance) => table.loss(instance.name()),
+            None => table.loss_by_id(id).filter(|loss| *fold(&loss.node) == *key),
+        };
+        let Some(service) = loss.map(|loss| fold(&loss.service)) else { return };
+        if self.state.instances(&service).1.nth(usize::from(instance.is_some())).is_some() {
+            return;
+        }
+        let head = Arc::make_mut(&mut self.state.history.head);
+        head.losses.remove(&service);
+        head.retired.insert(service, self.index);
+        head.index = self.index;
+        self.touch(Topic::History);
+    }
+
     /// Notes a loss if the removal of the instance `id` from the node `key` is one. The removal must follow.
     pub fn note_loss(&mut self, key: &str, id: &str, reason: RemovalReason) {
         let table = &self.state.history;
@@ -94,6 +135,7 @@ impl Change {
         let Some(entry) = loss(&self.state, node, id, reason, UnixTime(self.unix_millis)) else { return };
         self.parts.push((key.into(), NodePart::Loss(Box::new(entry.clone()))));
         let head = Arc::make_mut(&mut self.state.history.head);
+        head.retired.remove(&fold(&entry.service));
         head.losses.insert(fold(&entry.service), Arc::new(Loss { index: self.index, entry }));
         head.index = self.index;
         self.touch(Topic::History);
@@ -161,7 +203,10 @@ fn loss(state: &State, node: &NodeEntry, id: &str, reason: RemovalReason, now: U
         node: node.node.node.clone(),
         service: service.to_owned(),
         check: stored_id(&check_id),
-        cause: "the service has no instance left: the last one was deregistered while it failed".to_owned(),
+        cause:
+            "the service has no instance left: the last one was deregistered while it failed. If you no longer need \
+                it, run `lictor services deregister -id=NAME`"
+                .to_owned(),
         start: state.history.now(now),
         ..StoredEntry::default()
     })
