@@ -78,6 +78,7 @@ impl Changes {
             changes.services.note_loss(loss);
             changes.services.mark(&loss.service);
         }
+        table.retired().for_each(|service| changes.services.retire(service));
         let earliest = gap_start.min(now);
         let last_removal = table.stored(UnixTime(state.last_check_removal())).clamp(earliest, now);
         changes.record(nodes, When { now, earliest, last_removal }, &mut drafts);
@@ -106,8 +107,10 @@ impl Changes {
         for (number, Step { time, nodes }) in steps.into_iter().enumerate() {
             for change in nodes {
                 for part in &change.parts {
-                    if let NodePart::Loss(loss) = part {
-                        self.services.note_loss(loss);
+                    match part {
+                        NodePart::Loss(loss) => self.services.note_loss(loss),
+                        NodePart::EndOfLoss(service) => self.services.retire(service),
+                        NodePart::Service(_) | NodePart::Check(_) => {}
                     }
                 }
                 if self.reads.get(&change.key).is_none_or(|reads| *reads < MAX_READS) {

@@ -57,6 +57,8 @@ pub(super) struct Services {
     waits: BTreeMap<ServiceKey, Wait>,
     /// The entries of the services that have been lost since they were last recorded.
     new_losses: BTreeMap<ServiceKey, StoredEntry>,
+    /// The services whose loss a request has ended since they were last recorded.
+    retired: BTreeSet<ServiceKey>,
     /// The lost services, with their nodes.
     lost: BTreeMap<ServiceKey, NodeKey>,
 }
@@ -146,6 +148,8 @@ impl Services {
         let overdue = self.waits.iter().filter(|(_, wait)| wait.goes_on && wait.total(now) >= FIRST_RESULT);
         self.changed.extend(overdue.map(|(key, _)| key.clone()));
         self.changed.extend(self.new_losses.keys().cloned());
+        // The journal lacks a request that has removed no instance.
+        table.retired().for_each(|service| self.retire(service));
         for record in table.lost_services() {
             if record.lost_instance().is_some_and(|entry| !is_still_lost(entry, table, observer, now)) {
                 self.mark(&record.name);
@@ -158,14 +162,21 @@ impl Services {
         self.new_losses.insert(key_of(&loss.service), loss.clone());
     }
 
+    /// Takes the end of a loss that the store has noted.
+    pub fn retire(&mut self, service: &str) {
+        self.new_losses.remove(&key_of(service));
+        self.retired.insert(key_of(service));
+        self.mark(service);
+    }
+
     /// Updates the records of the services that have changed.
     pub fn record(&mut self, observer: &Observer, when: When, drafts: &mut Drafts<'_>) {
         let table = drafts.table();
         let now = when.now;
         for key in std::mem::take(&mut self.changed) {
+            let is_retired = self.retired.remove(&key);
             let service = self.by_name.get(&key);
-            let new_loss =
-                self.new_losses.remove(&key).filter(|loss| !table.is_retired(&key) && self.has_room_for(loss));
+            let new_loss = self.new_losses.remove(&key).filter(|loss| self.has_room_for(loss));
             let name = service.map(|service| &service.name).or(new_loss.as_ref().map(|loss| &loss.service));
             if name.is_none() && !drafts.exists(Scope::Service, &key) {
                 continue;
@@ -187,7 +198,7 @@ impl Services {
             let entry = match standing {
                 Some(Standing::Up) => None,
                 Some(Standing::Planned) => Some(outage(Standing::Planned, &name, now)),
-                _ if lost.is_some() => lost.cloned(),
+                _ if lost.is_some() && !is_retired => lost.cloned(),
                 Some(Standing::Waiting) if down.is_some() || has_waited_too_long => {
                     Some(outage(Standing::Down, &name, now))
                 }
@@ -220,9 +231,7 @@ impl Services {
 }
 
 fn is_still_lost(entry: &StoredEntry, table: &HistoryTable, observer: &Observer, now: StoredTime) -> bool {
-    !table.is_retired(&entry.service)
-        && observer.node(&key_of(&entry.node)).is_some()
-        && entry.start > table.timeline().recorded_before(now, LOST_FOR)
+    observer.node(&key_of(&entry.node)).is_some() && entry.start > table.timeline().recorded_before(now, LOST_FOR)
 }
 
 /// Makes `entry` the open one of a service, unless it only continues that.

@@ -45,7 +45,7 @@ pub fn outline(entry: &NodeEntry) -> NodeView<'_> {
 /// Whether a change of this part leaves the symptoms of all other checks as they are.
 pub fn is_isolated(part: &NodePart) -> bool {
     match part {
-        NodePart::Service(_) | NodePart::Loss(_) => true,
+        NodePart::Service(_) | NodePart::Loss(_) | NodePart::EndOfLoss(_) => true,
         NodePart::Check(id) => &**id != SERF_HEALTH && !is_maintenance(id),
     }
 }
@@ -69,7 +69,7 @@ impl ObservedNode {
             match part {
                 NodePart::Service(id) => extent.instances.insert(id),
                 NodePart::Check(id) => _ = checks.insert(&**id),
-                NodePart::Loss(_) => {}
+                NodePart::Loss(_) | NodePart::EndOfLoss(_) => {}
             }
         }
         let rank_of_node = self.worst("").map(|(rank, _)| rank);

@@ -77,6 +77,8 @@ pub enum NodePart {
     Check(Arc<str>),
     /// A service has lost its last instance there.
     Loss(Box<StoredEntry>),
+    /// The loss of the service with this name has ended, because its last instance was removed there on request.
+    EndOfLoss(Arc<str>),
 }
 
 #[derive(Default)]

@@ -61,8 +61,12 @@ impl HistoryTable {
         self.loss(id).or_else(|| self.losses().find(|entry| entry.check == check || is_numbered(entry)))
     }
 
-    /// Whether a request has ended the loss of a service, and no batch has recorded that yet.
-    pub fn is_retired(&self, service: &str) -> bool {
+    /// The services whose loss a request has ended, as long as no batch has recorded that.
+    pub fn retired(&self) -> impl Iterator<Item = &str> {
+        self.head.retired.keys().map(|name| &**name)
+    }
+
+    fn is_retired(&self, service: &str) -> bool {
         self.head.retired.contains_key(&fold(service))
     }
 
@@ -112,6 +116,7 @@ impl Change {
         if self.state.instances(&service).1.nth(usize::from(instance.is_some())).is_some() {
             return;
         }
+        self.parts.push((key.into(), NodePart::EndOfLoss(Arc::clone(&service))));
         let head = Arc::make_mut(&mut self.state.history.head);
         head.losses.remove(&service);
         head.retired.insert(service, self.index);

@@ -329,8 +329,13 @@ fn a_loss_that_no_batch_has_recorded_is_in_snapshots_and_archives() {
     state.write_consul(5, &mut archive).unwrap();
     // Never rewrite these files.
     let released = read(include_bytes!("format-2-loss.snapshot"), include_bytes!("format-2-loss.archive"));
-    for table in read(&snapshot, &archive).iter().chain(&released) {
+    for table in read(&snapshot, &archive) {
         assert_eq!(table.head.losses, state.history().head.losses);
+    }
+    // The cause has no advice in those files.
+    let cause = loss.cause.split(". ").next().unwrap().to_owned();
+    for table in released {
+        assert_eq!(table.loss("web"), Some(&StoredEntry { cause: cause.clone(), ..loss.clone() }));
     }
 
     // A leader of 0.3.0 decides by itself.

@@ -51,6 +51,9 @@ impl Observations {
         let mut all = Vec::new();
         for at in 0..best.len() {
             if best[at] == Best::Absent {
+                if hosts.iter().any(|host| self.is_retired_in(*host, at)) {
+                    (loss, new_loss) = (None, None);
+                }
                 new_loss = hosts.iter().copied().find(|host| self.is_reaped_in(*host, at)).or(new_loss);
             }
             let was = match best[at] {
@@ -79,6 +82,12 @@ impl Observations {
     fn is_reaped_in(&self, node: usize, at: usize) -> bool {
         let is_reaped = |at: usize| self.ticks[at].nodes[node].instance == Instance::Reaped;
         at > 0 && is_reaped(at) && !is_reaped(at - 1)
+    }
+
+    /// Whether a node's instance is deregistered on request.
+    fn is_retired_in(&self, node: usize, at: usize) -> bool {
+        let instance = |at: usize| self.ticks[at].nodes[node].instance;
+        at > 0 && instance(at) == Instance::Absent && !matches!(instance(at - 1), Instance::Absent | Instance::Reaped)
     }
 
     /// A service is down if its "waits add up to 30 s without a healthy moment", and "a step of the clock may end a wait early".
