@@ -11,6 +11,8 @@ use crate::{Finding, ProblemKind};
 pub const KEYS: &str = "lictor/backups/";
 /// Backups are due every six hours, and a reboot restarts that time.
 const OVERDUE: Duration = Duration::from_secs(13 * 3600);
+/// The timer takes the first backup ten minutes after a boot. Until then, the machine may only have been switched off.
+const FIRST_BACKUP: Duration = Duration::from_secs(15 * 60);
 /// A problem shows at most this many characters of an error.
 const LONGEST_ERROR: usize = 500;
 
@@ -23,13 +25,25 @@ pub struct Report {
     pub error: Option<String>,
 }
 
+/// What the server knows besides a report.
+#[derive(Clone, Copy, Debug)]
+pub struct Situation {
+    /// The present time.
+    pub now: UnixTime,
+    /// How long the server has been running.
+    pub uptime: Duration,
+    /// Whether the node has this problem already. A restart does not end it.
+    pub is_open: bool,
+}
+
 /// Returns the problem that the `value` of a node's key means, if any.
-pub fn finding(node: &str, value: &[u8], now: UnixTime) -> Option<Finding> {
+pub fn finding(node: &str, value: &[u8], situation: Situation) -> Option<Finding> {
     let Ok(Report { time, error }) = serde_json::from_slice(value) else {
         let text = format!("the result of the last backup is unknown, because the key {KEYS}{node} cannot be read");
         return Some(Finding::new(ProblemKind::Backup, node, text));
     };
-    let is_overdue = now.since(time) > OVERDUE;
+    let Situation { now, uptime, is_open } = situation;
+    let is_overdue = now.since(time) > OVERDUE && (is_open || uptime > FIRST_BACKUP);
     let mut text = match error {
         Some(error) => {
             format!("the last backup has failed: {}", one_line(&String::from_iter(error.chars().take(LONGEST_ERROR))))
@@ -42,7 +56,7 @@ pub fn finding(node: &str, value: &[u8], now: UnixTime) -> Option<Finding> {
     };
     if is_overdue {
         text += &format!(
-            ". Check lictor-backup.timer and its token there, or repeat `lictor setup` if you have used that. If that machine \
+            ". Check lictor-backup.timer and its token there. `lictor setup` repairs both, if you have used that. If that machine \
              should take no more backups, delete the key {KEYS}{node}"
         );
     }
@@ -61,12 +75,26 @@ mod tests {
     fn a_failure_and_silence_are_problems() {
         let after = |value: &str, hours: u64| {
             let now = UnixTime(1_800_000_000_000) + Duration::from_secs(hours * 3600);
-            finding("pi", value.as_bytes(), now).map(|finding| finding.text)
+            finding("pi", value.as_bytes(), Situation { now, uptime: Duration::MAX, is_open: false })
+                .map(|finding| finding.text)
         };
         assert_eq!(after(SAVED, 12), None);
         assert!(after(SAVED, 14).unwrap().starts_with("there was no backup since 2027-01-15T08:00:00Z,"));
         assert_eq!(after(FAILED, 0).unwrap(), "the last backup has failed: no space");
         assert!(after(FAILED, 14).unwrap().ends_with("delete the key lictor/backups/pi"));
         assert!(after("", 0).unwrap().contains("unknown"));
+    }
+
+    #[test]
+    fn a_start_waits_for_the_first_backup_and_ends_no_problem() {
+        let now = UnixTime(1_800_000_000_000) + Duration::from_secs(14 * 3600);
+        let is_problem = |value: &str, minutes: u64, is_open| {
+            let uptime = Duration::from_secs(minutes * 60);
+            finding("pi", value.as_bytes(), Situation { now, uptime, is_open }).is_some()
+        };
+        assert!(!is_problem(SAVED, 14, false));
+        assert!(is_problem(SAVED, 16, false));
+        assert!(is_problem(SAVED, 0, true));
+        assert!(is_problem(FAILED, 0, false));
     }
 }

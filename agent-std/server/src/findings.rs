@@ -6,7 +6,10 @@ use agent_base::{clock::UnixTime, model::GoTime, sync::lock};
 use agent_health::{Finding, ProblemKind, backups, restarts, updates::WantedReleases};
 use agent_store::state::{NodeKey, Nodes, State};
 
-use crate::server::{Server, Shared};
+use crate::{
+    endpoint::history::open_since,
+    server::{Server, Shared},
+};
 
 /// The boards that lag behind their wanted release. Only nodes that have changed are read again.
 #[derive(Default)]
@@ -38,7 +41,7 @@ impl Shared {
         found.extend(restarting(&state, unix_millis));
         found.extend(lock(&self.lagging).find(&state));
         found.extend(root_certificate(&state, GoTime::from_unix(Duration::from_millis(unix_millis))));
-        found.extend(failed_backups(&state, UnixTime(unix_millis)));
+        found.extend(failed_backups(&state, UnixTime(unix_millis), self.started.elapsed()));
         found.extend(self.late_boards(&state));
         found.extend(self.unchecked_hosts());
         found
@@ -72,11 +75,13 @@ fn root_certificate(state: &State, now: GoTime) -> Option<Finding> {
     Some(finding)
 }
 
-fn failed_backups(state: &State, now: UnixTime) -> Vec<Finding> {
+fn failed_backups(state: &State, now: UnixTime, uptime: Duration) -> Vec<Finding> {
     let (_, reports) = state.kv_tree(backups::KEYS);
-    let found = reports
-        .iter()
-        .filter_map(|report| backups::finding(report.key.strip_prefix(backups::KEYS)?, &report.value.as_ref()?.0, now));
+    let found = reports.iter().filter_map(|report| {
+        let node = report.key.strip_prefix(backups::KEYS)?;
+        let is_open = open_since(state, node, ProblemKind::Backup).is_some();
+        backups::finding(node, &report.value.as_ref()?.0, backups::Situation { now, uptime, is_open })
+    });
     found.collect()
 }
 

@@ -7,7 +7,7 @@ mod outcome;
 use std::{
     collections::{HashMap, HashSet},
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use agent_base::{
@@ -129,6 +129,8 @@ pub struct Server {
 
 pub(super) struct Shared {
     pub config: ServerConfig,
+    /// When this server was created.
+    pub started: Instant,
     /// Coordinates received since the last batch, by node and segment. Used on the leader only.
     pub coordinates: Mutex<HashMap<(String, String), CoordinateRequest>>,
     /// When sessions with a TTL expire. Used on the leader only.
@@ -174,6 +176,7 @@ impl Server {
         Server {
             shared: Arc::new(Shared {
                 config,
+                started: Instant::now(),
                 coordinates: Mutex::default(),
                 sessions: SessionExpiry::default(),
                 remote: RemoteBoards::default(),

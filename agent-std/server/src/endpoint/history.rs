@@ -231,7 +231,7 @@ impl Searched for Words<'_> {
 }
 
 /// Returns since when a node has a problem of this kind, in Unix milliseconds. The cluster has an empty name.
-pub(super) fn open_since(state: &State, node: &str, kind: ProblemKind) -> Option<u64> {
+pub(crate) fn open_since(state: &State, node: &str, kind: ProblemKind) -> Option<u64> {
     let record = state.history().record(if node.is_empty() { Scope::Cluster } else { Scope::Node }, node)?;
     let kind = kind.name();
     record.open.iter().find(|entry| entry.kind == kind).map(|entry| state.history().timeline().shown(entry.start).0)
