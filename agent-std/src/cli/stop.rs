@@ -15,7 +15,7 @@ pub(super) const SPEC: Spec = Spec {
     path: "stop",
     synopsis: "Stops the server that setup has started",
     usage: "",
-    about: "Stops the server on this machine and its backups, also for the next boot. Its data stays, and `{cmd} setup` \
+    about: "Stops the server on this machine, its backups and its socket units, also for the next boot. Its data stays, and `{cmd} setup` \
             starts it again. Emulated boards keep running.\n\n\
             $ sudo {cmd} stop",
     kind: CommandKind::Leaf {
@@ -32,9 +32,9 @@ pub(super) const SPEC: Spec = Spec {
 
 /// Stops the server of this user.
 pub(super) fn own_server(context: &mut Context<'_>) -> Outcome {
-    let server = Server::load(Home::find(context)?)?.ok_or("You have not set up a server on this machine")?;
+    let mut server = Server::load(Home::find(context)?)?.ok_or("You have not set up a server on this machine")?;
     server.check_rights(context, SPEC.path)?;
-    control::stop(&server)?;
+    control::stop(&mut server)?;
     context.say(&format!("{NAME} is stopped. `{} setup` starts it again.", server.command(context)));
     Ok(())
 }

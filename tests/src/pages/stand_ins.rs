@@ -7,6 +7,7 @@ pub const SYSTEMD: &str = r#"mkdir -p /run/systemd/system
 cat > /usr/local/bin/systemctl <<'END'
 #!/bin/sh
 set -e
+wants=/etc/systemd/system/sockets.target.wants
 value() { sed -n "s,^$2=[+-]*,,p" /etc/systemd/system/"$1" | sed 's,^[a-z/]*/bin/,,'; }
 runs() { [ -e /run/lictor.pid ] && grep -qs '^State:.[^Z]' "/proc/$(cat /run/lictor.pid)/status"; }
 stop() { if runs; then kill "$(cat /run/lictor.pid)"; while runs; do sleep 0.1; done; fi; rm -rf /run/lictor; }
@@ -25,7 +26,12 @@ case "$(echo "$*" | sed 's/--quiet //')" in
   'daemon-reload' | 'enable lictor' | 'enable --now lictor-backup.timer') ;;
   'enable --now lictor') runs || start ;;
   'restart lictor') stop; start ;;
-  'disable --now lictor-backup.timer lictor' | 'stop lictor') stop ;;
+  'enable --now lictor-'*.socket) ! runs || exit 1; for unit; do :; done; mkdir -p $wants; ln -s "../$unit" $wants ;;
+  'stop lictor') stop ;;
+  'disable --now'*' lictor')
+    shift 3
+    for unit; do test -e "/etc/systemd/system/$unit" -o "$unit" = lictor; rm -f "$wants/$unit"; done
+    stop ;;
   'reload lictor') MAINPID=$(cat /run/lictor.pid); eval "$(value lictor.service ExecReload)" ;;
   'start lictor-backup')
     install -d -m 700 "/var/lib/$(value lictor-backup.service StateDirectory)"
@@ -44,7 +50,7 @@ pub const PACKAGE: &str = concat!(
     install -d /etc/consul.d /etc/systemd/system
     cp ",
     env!("CARGO_MANIFEST_DIR"),
-    "/../packaging/*.service /etc/systemd/system"
+    "/../packaging/lictor*.* /etc/systemd/system"
 );
 
 /// The users `reader` and `other`. From now on, `lictor` runs as `reader`, unless `sudo` or root's services call it.
@@ -59,8 +65,17 @@ user=$1; shift
 exec setpriv --reuid="$user" --regid="$user" --clear-groups env HOME="$(getent passwd "$user" | cut -d: -f6)" PATH="${PATH#*:}" "$@"
 END
 printf '#!/bin/sh\nexec as-user reader lictor "$@"\n' > lictor
-printf '#!/bin/sh\nif [ "$1" = -u ]; then shift; exec as-user "$@"; fi\nexec env HOME=/root SUDO_USER=reader PATH="${PATH#*:}" "$@"\n' > sudo
+printf '#!/bin/sh\nif [ "$1" = -u ]; then shift; exec as-user "$@"; fi\nexec env HOME=/root SUDO_USER=reader SUDO_UID=$(id -u reader) SUDO_GID=$(id -g reader) PATH="${PATH#*:}" "$@"\n' > sudo
 chmod 755 as-user lictor sudo"#;
+
+/// `fails TEXT COMMAND…` succeeds if the command fails, and prints the text. It needs [`USERS`].
+pub const FAILS: &str = r#"cat > /opt/wrappers/fails <<'END'
+#!/bin/sh
+text=$1; shift
+if printed=$("$@" 2>&1); then echo "it has succeeded: $printed"; exit 1; fi
+echo "$printed"; echo "$printed" | grep -qF -- "$text"
+END
+chmod 755 /opt/wrappers/fails"#;
 
 /// Puts the programs of [`USERS`] in front of all others.
 pub const USE_WRAPPERS: &str = "export PATH=/opt/wrappers:$PATH";

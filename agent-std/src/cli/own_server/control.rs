@@ -20,6 +20,13 @@ use crate::cli::{background::Background, context::Context};
 
 /// The directories in which the package, the archive or an administrator puts the service.
 const UNITS: [&str; 3] = ["/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"];
+/// The units that take backups.
+const BACKUP_UNITS: [&str; 2] = ["lictor-backup.service", TIMER];
+const TIMER: &str = "lictor-backup.timer";
+/// The units with which a request starts the server, if the user has enabled them.
+const SOCKETS: [&str; 2] = ["lictor-dns.socket", "lictor-http.socket"];
+/// The directory with a link for each enabled socket.
+const ENABLED_SOCKETS: &str = "/etc/systemd/system/sockets.target.wants";
 /// A server waits for its address, and reads all data of its cluster. This is the limit of `lictor.service`.
 const START_TIMEOUT: Duration = Duration::from_secs(900);
 /// Time between two looks at a server that starts.
@@ -27,8 +34,27 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether systemd runs this machine, and has our service.
 pub(in crate::cli) fn has_service() -> bool {
-    Path::new("/run/systemd/system").is_dir()
-        && UNITS.iter().any(|folder| Path::new(folder).join("lictor.service").exists())
+    Path::new("/run/systemd/system").is_dir() && has_unit("lictor.service")
+}
+
+/// Checks that systemd can take backups. `cargo install` installs no units.
+///
+/// # Errors
+/// The text names the missing units.
+pub(in crate::cli) fn check_backup_units() -> Result<(), String> {
+    let missing: Vec<&str> = BACKUP_UNITS.into_iter().filter(|unit| !has_unit(unit)).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "The server runs, but takes no backups, because systemd lacks {}. Copy the missing units from `packaging` in Lictor's \
+         source to /etc/systemd/system, and repeat this command",
+        missing.join(" and ")
+    ))
+}
+
+fn has_unit(name: &str) -> bool {
+    UNITS.iter().any(|folder| Path::new(folder).join(name).exists())
 }
 
 /// Installs the config files, and makes sure that the server runs with them. Returns whether it had to be started.
@@ -43,6 +69,9 @@ pub(in crate::cli) fn start(context: &mut Context<'_>, server: &mut Server) -> R
             server.config_dir().join(&name).display(),
             server.master_dir().join(&name).display()
         ));
+    }
+    if !server.record.stopped_sockets.is_empty() {
+        enable_sockets(server)?;
     }
     let must_start = server.record.needs_restart || !server.answers();
     if server.record.runner == Runner::Systemd {
@@ -94,11 +123,33 @@ pub(in crate::cli) fn reload(context: &Context<'_>, server: &mut Server, file: &
 ///
 /// # Errors
 /// It still runs.
-pub(in crate::cli) fn stop(server: &Server) -> Result<(), String> {
-    match server.record.runner {
-        Runner::Systemd => systemctl(&["disable", "--quiet", "--now", "lictor-backup.timer", "lictor"]),
-        Runner::User => backup_process(server).stop().and(pause(server)),
+pub(in crate::cli) fn stop(server: &mut Server) -> Result<(), String> {
+    if server.record.runner == Runner::User {
+        return backup_process(server).stop().and(pause(server));
     }
+    let mut units: Vec<&str> =
+        SOCKETS.into_iter().filter(|socket| Path::new(ENABLED_SOCKETS).join(socket).exists()).collect();
+    if !units.is_empty() {
+        server.record.stopped_sockets.extend(units.iter().map(|socket| (*socket).to_owned()));
+        server.save()?;
+    }
+    if has_unit(TIMER) {
+        units.push(TIMER);
+    }
+    systemctl(&[&["disable", "--quiet", "--now"], &units[..], &["lictor"]].concat())
+}
+
+/// Enables the sockets that [`stop`] has disabled.
+fn enable_sockets(server: &mut Server) -> Result<(), String> {
+    // systemd refuses to open a socket while its service runs.
+    pause(server)?;
+    for socket in SOCKETS {
+        if server.record.stopped_sockets.contains(socket) && has_unit(socket) {
+            systemctl(&["enable", "--quiet", "--now", socket])?;
+        }
+    }
+    server.record.stopped_sockets.clear();
+    server.save()
 }
 
 /// Stops the server until its next start, or the next boot.

@@ -1,7 +1,7 @@
 //! The server that `setup` has made on this machine: its record, its places, and how commands reach it.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     path::{Path, PathBuf},
 };
@@ -55,6 +55,9 @@ pub(in crate::cli) struct Record {
     /// The former address, until the user has learned who still has that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_from: Option<IpAddr>,
+    /// The socket units that `stop` has disabled. The next start enables them again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped_sockets: BTreeSet<String>,
 }
 
 /// The server of this user.
@@ -76,6 +79,7 @@ impl Server {
                 needs_restart: false,
                 saves_files: false,
                 moved_from: None,
+                stopped_sockets: BTreeSet::new(),
             },
         }
     }

@@ -66,6 +66,7 @@ pub(super) fn schedule(server: &Server) -> Result<(), String> {
         return Ok(());
     }
     if server.record.runner == Runner::Systemd {
+        control::check_backup_units()?;
         return systemctl(&["enable", "--quiet", "--now", "lictor-backup.timer"]);
     }
     let (process, mut command) = (control::backup_process(server), control::own_program()?);
@@ -78,6 +79,9 @@ pub(super) fn schedule(server: &Server) -> Result<(), String> {
 /// # Errors
 /// The token cannot be created, a file cannot be written, or the backup fails.
 pub(super) fn take(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
+    if server.record.runner == Runner::Systemd {
+        control::check_backup_units()?;
+    }
     let secret = token(context, server)?;
     server.record.saves_files = true;
     server.save()?;
