@@ -332,11 +332,11 @@ impl Machine {
             std::os::unix::fs::symlink(&program, host.opt.join(place))?;
         }
         std::os::unix::fs::symlink(fs::canonicalize(Program::Consul.program()?)?, host.opt.join("bin/consul"))?;
-        // Copies between these machines, because they have no SSH server.
+        // Copies between these machines, because they have no SSH server. The default place is where the reader works.
         let hosts = host.opt.parent().and_then(|host| host.parent()).ok_or("a host has no folder")?;
         let copy = format!(
-            "#!/bin/sh\nset -e\n[ \"$1\" = -r ]\nto=${{3#root@}}\naddress=${{to%%:*}}\n\
-             to={}/host${{address##*.}}/opt${{to#*:}}\nmkdir -p \"$to\"\ncp -r \"$2\" \"$to\"\n",
+            "#!/bin/sh\nset -e\n[ \"$1\" = -r ]\nto=${{3#*@}}\naddress=${{to%%:*}}\nplace=${{to#*:}}\n\
+             to={}/host${{address##*.}}/opt${{place:-/work}}\nmkdir -p \"$to\"\ncp -r \"$2\" \"$to\"\n",
             hosts.display()
         );
         let scp = host.opt.join("bin/scp");

@@ -5,7 +5,10 @@ use super::Spec;
 /// The headings, each with its commands in the order in which they are shown. Every top-level command is in exactly
 /// one group.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
-    ("Common commands", &["setup", "status", "agent", "cluster", "device", "services", "acl", "snapshot", "stop"]),
+    (
+        "Common commands",
+        &["setup", "status", "agent", "cluster", "device", "services", "acl", "backup", "snapshot", "stop"],
+    ),
     ("Problems and alerts", &["history", "silence", "notify"]),
     ("Nodes and members", &["members", "catalog", "join", "leave", "force-leave", "maint", "rtt"]),
     ("Key/value store and automation", &["kv", "lock", "watch", "event", "exec", "query"]),
@@ -78,7 +81,7 @@ const SUMMARIES: &[(&str, &str)] = &[
     ("operator raft remove-peer", "Removes a server from the Raft configuration"),
     ("reload", "Reloads the agent's config files"),
     ("services", "Lists, registers and deregisters services"),
-    ("snapshot", "Backs up and restores the state of the servers"),
+    ("snapshot", "Saves and restores the state of the servers, without files"),
     ("snapshot inspect", "Verifies a snapshot file, and shows its metadata"),
     ("snapshot restore", "Restores the state of the servers from a snapshot file"),
     ("snapshot save", "Saves the state of the servers to a snapshot file"),

@@ -191,7 +191,6 @@ fn failed_backup(home: &mut Household) -> Result<()> {
 
 fn dead_card(home: &mut Household, packages: &Path) -> Result<()> {
     let (inventory, old_token) = (home.inventory()?, home.pi.read("old-token")?);
-    home.pi.run("sudo systemctl start lictor-backup")?;
     home.follow("docs/backups.md", Some("Keep a copy of the backups"))?;
     let copy = home.pi.read("lictor-backup.tar")?;
 
@@ -220,6 +219,8 @@ fn upgrade(home: &mut Household) -> Result<()> {
     home.former_texts = &[
         ("device stop", "device setup -stop"),
         ("device start", "device setup"),
+        ("sudo lictor backup lictor-backup.tar", "lictor snapshot save first.snap"),
+        ("The backup is from …. It has 1 board, 2 watched hosts and 1 receiver of alerts.", "Saved and verified…"),
         ("the other members do not reach it: check its power and its network", ""),
     ];
     first_day(home)?;

@@ -83,6 +83,7 @@ const TUTORIAL: Part = Part {
         ("", ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 printer.service.consul", "10.0.0.3")),
         ("cat ~/.local", Runs(ONE)),
         ("", ShowsInstead("server-1", "curl --fail -s http://127.0.0.1:8500/ui/", "<title>")),
+        ("sudo lictor backup", PrintsAtOnce("server-1")),
         ("", Instead(ONE, "test -z \"$(find /opt/home/.local ! -user reader)\"")),
     ],
 };
@@ -136,6 +137,7 @@ const GROW: Part = Part {
         ("lictor acl enable", PrintsAtOnce("server-1")),
         ("scp", Runs(ONE)),
         ("scp", Runs(ONE)),
+        ("sudo cp", Runs(OTHERS)),
         ("", Instead(OTHERS, "test -e /etc/lictor/alerts.hcl")),
         ("sudo systemctl enable", Runs(OTHERS)),
         ("lictor operator raft list-peers", Prints("server-1")),
@@ -144,6 +146,7 @@ const GROW: Part = Part {
         ("sudo lictor setup", Runs(ONE)),
         ("", Instead(ONE, "grep 'bootstrap_expect = 3' /etc/lictor/agent.hcl")),
         ("lictor status", Prints("server-1")),
+        ("sudo lictor backup", Shows("server-1", "It has 1 board, 2 watched hosts and 1 receiver of alerts.")),
         // No server has ever denied the board's name.
         ("", Instead(SERVERS, "grep -q NOERROR dns && ! grep NXDOMAIN dns")),
         // The board starts without the only server in its settings.

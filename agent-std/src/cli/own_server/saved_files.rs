@@ -12,9 +12,11 @@ use std::{
 
 use agent_base::text::io_error_text;
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use serde::{Deserialize, Serialize};
 
 use super::server::{NAME, Record, Runner, Server};
+use crate::cli::cluster::AUTHORITY;
 
 const MANIFEST: &str = "backup.json";
 const FORMAT: u32 = 1;
@@ -36,11 +38,17 @@ const OF_UNITS: [&str; 8] = [
     "etc/systemd/system/lictor-dns.socket.d",
     "etc/systemd/system/lictor-http.socket.d",
 ];
-/// What the manual sets up in other programs. A new machine may lack those, so a restore only names it.
-const OF_OTHERS: [&str; 6] = [
+/// What the manual sets up in other programs, and whole units, as from `systemctl edit --full`. A new machine may lack those
+/// programs, or need newer units, so a restore only names these files.
+const OF_OTHERS: [&str; 11] = [
     "/etc/caddy/Caddyfile",
     "/etc/dnsmasq.d/consul",
     "/etc/systemd/resolved.conf.d/consul.conf",
+    "/etc/systemd/system/lictor-backup.service",
+    "/etc/systemd/system/lictor-backup.timer",
+    "/etc/systemd/system/lictor-dns.socket",
+    "/etc/systemd/system/lictor-http.socket",
+    "/etc/systemd/system/lictor.service",
     "/etc/systemd/system/sockets.target.wants/lictor-dns.socket",
     "/etc/systemd/system/sockets.target.wants/lictor-http.socket",
     "/etc/unbound/unbound.conf.d/consul.conf",
@@ -59,6 +67,9 @@ pub(in crate::cli) struct Manifest {
     pub unsaved: Vec<String>,
     /// Those of [`OF_OTHERS`] that the machine had.
     pub of_others: Vec<PathBuf>,
+    /// The links that were saved as plain files, such as to a certificate that another program renews.
+    #[serde(default)]
+    pub links: Vec<PathBuf>,
 }
 
 /// One file. There is no `Debug`, because most are secret.
@@ -90,6 +101,7 @@ impl SavedFiles {
             home: server.home.path.clone(),
             unsaved: Vec::new(),
             of_others: OF_OTHERS.iter().map(PathBuf::from).filter(|path| path.exists()).collect(),
+            links: Vec::new(),
         };
         let mut saved = SavedFiles { manifest, files: BTreeMap::new(), sum: 0 };
         for (name, path) in places(server) {
@@ -138,6 +150,22 @@ impl SavedFiles {
         self.files.contains_key(&Path::new("cluster").join(NAME).join("agent.hcl"))
     }
 
+    /// Returns the certificate of the CA, which identifies the cluster.
+    pub fn authority(&self) -> Option<CertificateDer<'static>> {
+        CertificateDer::from_pem_slice(&self.files.get(&Path::new("cluster").join(NAME).join(AUTHORITY))?.bytes).ok()
+    }
+
+    /// Returns the files in the config directories and their master copies, each with its machine and its name.
+    pub fn config_files(&self) -> impl Iterator<Item = (&str, &Path, &SavedFile)> {
+        self.files.iter().filter_map(|(name, file)| {
+            let machine = match name.parent()?.to_str()? {
+                "config" | "etc/consul.d" => NAME,
+                folder => folder.strip_prefix("cluster/").filter(|machine| !machine.contains('/'))?,
+            };
+            Some((machine, name.as_path(), file))
+        })
+    }
+
     /// Returns the files by their paths on the machine of `server`.
     ///
     /// # Errors
@@ -154,7 +182,11 @@ impl SavedFiles {
         Ok(targets)
     }
 
-    fn decode(archive: impl io::Read) -> io::Result<Self> {
+    /// Reads an archive.
+    ///
+    /// # Errors
+    /// It is damaged, or has a later format.
+    pub fn decode(archive: impl io::Read) -> io::Result<Self> {
         // The headers need room too.
         let mut tar = tar::Archive::new(GzDecoder::new(archive).take(2 * LARGEST_SUM));
         let (mut files, mut sum) = (BTreeMap::new(), 0);
@@ -215,6 +247,9 @@ impl SavedFiles {
             header.set_metadata(&found);
             self.files.insert(name.to_owned(), SavedFile { mode: header.mode()? & 0o777, bytes: fs::read(path)? });
             self.sum += found.len();
+            if path.is_symlink() {
+                self.manifest.links.push(path.to_owned());
+            }
         }
         Ok(())
     }
@@ -285,6 +320,19 @@ mod tests {
             let error = SavedFiles::decode(&archive[..]).err().unwrap();
             assert_eq!(error.to_string(), format!("it has the unexpected entry {name:?}"));
         }
+    }
+
+    #[test]
+    fn a_link_is_saved_as_a_file_and_named() {
+        let home = tempfile::tempdir().unwrap();
+        let (renewed, link) = (home.path().join("renewed.pem"), home.path().join("config/cert.pem"));
+        folder::write(&renewed, "certificate").unwrap();
+        Home::create(&home.path().join("config")).unwrap();
+        std::os::unix::fs::symlink(renewed, &link).unwrap();
+        let server = server(home.path(), Runner::User);
+        let saved = SavedFiles::decode(&SavedFiles::collect(&server).encode().unwrap()[..]).unwrap();
+        assert_eq!(saved.by_target(&server).unwrap()[&link].bytes, b"certificate");
+        assert_eq!(saved.manifest.links, [link]);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! Each step finds out whether it is done, so a repeated command continues an interrupted one.
 
 mod backups;
+mod other_servers;
 mod own_services;
 mod plan;
 mod relocate;
@@ -11,6 +12,7 @@ mod restore;
 mod revoked_tokens;
 
 use std::{
+    collections::BTreeMap,
     fs,
     net::IpAddr,
     path::{Path, PathBuf},
@@ -20,10 +22,11 @@ use agent_base::os;
 use clap::ArgMatches;
 use serde_json::Value;
 
-use self::{backups::TOKEN as BACKUP_TOKEN, restore::Backup};
+use self::backups::TOKEN as BACKUP_TOKEN;
 use super::{
     CommandKind, Spec,
     acl::{self, enable::agent_tokens},
+    backup::{Backup, Need},
     cluster::{self, folder},
     context::{Context, Outcome},
     flags,
@@ -48,9 +51,9 @@ pub(super) const SPEC: Spec = Spec {
             As root or with sudo, the server is the package's systemd service, and starts at boot. Otherwise it is a \
             process of your own in the background.\n\n\
             The command can be repeated, and never overwrites a cluster. It then starts the server if that is not \
-            running, restarts it if its files in the cluster directory have changed, and takes a backup.\n\n\
+            running, and restarts it if its files in the cluster directory have changed.\n\n\
             $ sudo {cmd} setup\n\
-            $ sudo {cmd} setup -restore=lictor-backup",
+            $ sudo {cmd} setup -restore=lictor-backup.tar",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
@@ -59,8 +62,8 @@ pub(super) const SPEC: Spec = Spec {
                      machine's network. An existing server moves there, with all its data."
                 }),
                 flags::text("restore", "path", {
-                    "Put back what the server has lost, also on a new machine: from the newest backup in this directory, or \
-                     from the backup with this .snap file."
+                    "Put back what the server has lost, also on a new machine: from this file of `backup`, the newest \
+                     backup in this directory, or the backup with this .snap file."
                 }),
                 flags::advanced(flags::switch("stop", "The same as the command `stop`.")),
             ])
@@ -81,12 +84,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let bind = flags::value(matches, "bind").map(address::parse).transpose()?;
     let home = Home::find(context)?;
-    let backup =
-        flags::value(matches, "restore").map(|path| Backup::open(context, Path::new(path), &home)).transpose()?;
+    let backup = flags::value(matches, "restore").map(|path| open_backup(context, path, &home)).transpose()?;
     let mut server = match &backup {
         Some(backup) => backup.put_files_back(context, home, bind)?,
         None => plan::server(context, home, bind)?,
     };
+    if backup.is_some() {
+        other_servers::check(&server)?;
+    }
+    let installed = server.record.installed.clone();
     let was_started = start(context, &mut server, bind).map_err(|why| match backup {
         Some(_) => format!(
             "{why}\n\nThe restore is not finished: fix that, and repeat this command. The restored settings may need a file or \
@@ -95,6 +101,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         ),
         None => why,
     })?;
+    name_installed_files(context, &server, &installed);
     if let Some(backup) = &backup {
         backup.put_data_back(context, &mut server)?;
     }
@@ -106,6 +113,31 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     report(context, &server, if was_started { "is running" } else { "was already running" });
     Ok(())
+}
+
+fn open_backup(context: &mut Context<'_>, path: &str, home: &Home) -> Result<Backup, String> {
+    let need = if folder::machines(&home.cluster()).is_empty() { Need::ClusterDirectory } else { Need::Data };
+    let backup = Backup::open(context, Path::new(path), need)?;
+    context.say(&backup.describe(context));
+    Ok(backup)
+}
+
+/// Says how the config files differ from those that were installed `before`, unless the server is new.
+fn name_installed_files(context: &mut Context<'_>, server: &Server, before: &BTreeMap<String, String>) {
+    if before.is_empty() {
+        return;
+    }
+    let (now, folder) = (&server.record.installed, server.config_dir());
+    for (name, hash) in now {
+        if before.get(name) != Some(hash) {
+            context.say(&format!("Installed {}", folder.join(name).display()));
+        }
+    }
+    for name in before.keys() {
+        if !now.contains_key(name) && !folder.join(name).exists() {
+            context.say(&format!("Removed {}", folder.join(name).display()));
+        }
+    }
 }
 
 /// Makes the server run, at the address `bind` if that is given. Returns whether it had to be started.
@@ -129,9 +161,7 @@ fn complete(context: &mut Context<'_>, server: &mut Server) -> Result<(), String
     revoked_tokens::replace(context, server)?;
     enable_acls(context, server)?;
     agent_tokens::remember(&server.connect(context, &server.management_token())?, &server.home.cluster())?;
-    if server.home.cluster().join(BACKUP_TOKEN).exists() && !backups::are_known(context, server)? {
-        return Err(how_to_restore(context, server));
-    }
+    check_data(context, server)?;
     if let Err(why) = follow_secrets(server) {
         context
             .complain(&format!("Warning: the server and the cluster directory may have different gossip keys. {why}"));
@@ -139,6 +169,17 @@ fn complete(context: &mut Context<'_>, server: &mut Server) -> Result<(), String
     own_services::follow_token(context, server)?;
     relocate::report(context, server)?;
     backups::take(context, server)
+}
+
+/// Checks that the running server has not lost its data.
+///
+/// # Errors
+/// The text says how to restore it.
+pub(super) fn check_data(context: &Context<'_>, server: &Server) -> Result<(), String> {
+    if server.home.cluster().join(BACKUP_TOKEN).exists() && !backups::are_known(context, server)? {
+        return Err(how_to_restore(context, server));
+    }
+    Ok(())
 }
 
 /// Notes the secrets of a server that has its data. The gossip key may have been rotated from another machine.
@@ -167,7 +208,7 @@ fn how_to_restore(context: &Context<'_>, server: &Server) -> String {
 }
 
 fn restore_command(context: &Context<'_>, server: &Server) -> String {
-    let folder = if newest_backup(server).is_some() { server.backup_dir() } else { "DIRECTORY".into() };
+    let folder = if newest_backup(server).is_some() { server.backup_dir() } else { "FILE".into() };
     format!("{} setup -restore={}", server.command(context), folder.display())
 }
 
@@ -212,7 +253,10 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
 }
 
 /// Waits for a leader, and refuses a management token that it does not know.
-fn check_token(context: &mut Context<'_>, server: &Server) -> Result<(), String> {
+///
+/// # Errors
+/// The text says what to do.
+pub(super) fn check_token(context: &mut Context<'_>, server: &Server) -> Result<(), String> {
     let token = server.management_token();
     if let Ok(client) = server.connect(context, &token) {
         acl::enable::wait_for_leader(context, &client, &server.home.cluster())
@@ -251,6 +295,7 @@ fn report(context: &mut Context<'_>, server: &Server, state: &str) {
         row(["Web UI", "http://127.0.0.1:8500/ui/"]),
         row(["Log in with", &format!("the token in {}", server.management_token().display())]),
         row(["Backups", &format!("every six hours, in {}", server.backup_dir().display())]),
+        row(["Backup now", &format!("{} backup FILE", server.command(context))]),
         row(["Log", &control::log(context, server)]),
         row(["At boot", &boot]),
     ]));

@@ -2,17 +2,28 @@
 //! any. So the command can be repeated, and also repairs a home directory beside a running server.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     net::IpAddr,
     path::{Path, PathBuf},
 };
 
-use agent_base::{os, text::io_error_text, whole_file};
+use agent_base::{
+    board_token::is_policy_name,
+    clock::UnixTime,
+    os,
+    text::{io_error_text, one_line},
+    whole_file,
+};
+use agent_core::wire::channel::ROLE;
+use agent_health::board_acls::links;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
+use serde_json::Value;
 
 use super::{backups, plan};
 use crate::cli::{
+    backup::Backup,
+    client::{Client, text},
     cluster::{
         AUTHORITY,
         folder::{self, GOSSIP_KEY, MANAGEMENT},
@@ -26,66 +37,20 @@ use crate::cli::{
         install,
         saved_files::{SavedFile, SavedFiles},
         secrets,
-        server::{Runner, Server},
+        server::{NAME, Runner, Server},
     },
-    snapshot::{self, backup},
+    snapshot::{
+        self,
+        backup::{self, reports},
+    },
 };
 
-/// A backup that was verified.
-pub(super) struct Backup {
-    snapshot: PathBuf,
-    /// `None` for a snapshot of 0.3.0, or of `snapshot save`.
-    files: Option<SavedFiles>,
-}
-
 impl Backup {
-    /// Opens a snapshot, or the newest intact backup in a directory.
-    ///
-    /// # Errors
-    /// There is none, or it is damaged.
-    pub fn open(context: &mut Context<'_>, path: &Path, home: &Home) -> Result<Self, String> {
-        if !path.is_dir() {
-            return Backup::verify(path).map_err(|why| {
-                format!("{why}. -restore takes a directory of backups, or a .snap file. Unpack a .tar first")
-            });
-        }
-        let needs_cluster = folder::machines(&home.cluster()).is_empty();
-        let mut incomplete = None::<Backup>;
-        for snapshot in backup::snapshots(path)? {
-            match Backup::verify(&snapshot) {
-                Ok(backup)
-                    if needs_cluster && !backup.files.as_ref().is_some_and(SavedFiles::has_cluster_directory) =>
-                {
-                    incomplete.get_or_insert(backup);
-                }
-                Ok(backup) => {
-                    if let Some(newer) = incomplete {
-                        context.complain(&format!(
-                            "Warning: {} is newer, but lacks the cluster directory. `snapshot restore` can bring its data back \
-                             afterwards",
-                            newer.snapshot.display()
-                        ));
-                    }
-                    return Ok(backup);
-                }
-                Err(why) => context.complain(&format!("Warning: a backup is skipped. {why}")),
-            }
-        }
-        incomplete.ok_or_else(|| {
-            format!("{} has no intact backup with a name such as lictor-NUMBER-TIME.snap", path.display())
-        })
-    }
-
-    fn verify(snapshot: &Path) -> Result<Self, String> {
-        backup::verify(snapshot)?.map_err(|error| format!("Error in {}: {error}", snapshot.display()))?;
-        Ok(Backup { snapshot: snapshot.to_owned(), files: SavedFiles::of_snapshot(snapshot)? })
-    }
-
     /// Returns the server, after its missing files are back.
     ///
     /// # Errors
     /// The backup does not fit this machine, or a file cannot be written.
-    pub fn put_files_back(
+    pub(super) fn put_files_back(
         &self,
         context: &mut Context<'_>,
         home: Home,
@@ -94,9 +59,10 @@ impl Backup {
         let Some(saved) = &self.files else {
             if folder::configs(&home.cluster())?.is_empty() {
                 return Err(format!(
-                    "{} is missing, as in backups of 0.3.0. Copy it there, or put your copy of the directory `cluster` into {}, \
-                     and repeat this command",
-                    SavedFiles::beside(&self.snapshot).display(),
+                    "{} is only a snapshot, without the server's files. Name a file from `backup` instead. Or put {} beside it, or \
+                     your copy of the directory `cluster` into {}, and repeat this command",
+                    self.name.display(),
+                    SavedFiles::beside(&self.name).display(),
                     home.path.display()
                 ));
             }
@@ -109,11 +75,11 @@ impl Backup {
         };
         check_runner(context, &server, saved)?;
         let mut files = saved.by_target(&server)?;
-        let is_here = is_here(context, &server, &files)?;
+        let is_here = is_here(context, &server, saved)?;
         bind.map(address::check_own).transpose()?;
         if !is_known && !is_here {
             let address = bind.unwrap_or(server.record.address);
-            let words = format!("setup -restore={}", self.snapshot.display());
+            let words = format!("setup -restore={}", self.path.display());
             address::check_own(address).map_err(|_| address::how_to_follow(context, &server, &words))?;
             plan::check_unused(context, &server, false)?;
             address::check_ports(address)?;
@@ -139,8 +105,8 @@ impl Backup {
     ///
     /// # Errors
     /// The server refuses it, or a file cannot be written.
-    pub fn put_data_back(&self, context: &mut Context<'_>, server: &mut Server) -> Outcome {
-        let (command, path) = (server.command(context), self.snapshot.display());
+    pub(super) fn put_data_back(&self, context: &mut Context<'_>, server: &mut Server) -> Outcome {
+        let (command, path) = (server.command(context), self.path.display());
         let files = self.files.as_ref().map(|saved| saved.by_target(server)).transpose()?.unwrap_or_default();
         take_valid_token(context, server, &files)?;
         super::check_token(context, server)?;
@@ -165,15 +131,18 @@ impl Backup {
         super::check_token(context, server)?;
         self.continue_numbers(server)?;
         keep_present_data(context, server)?;
-        snapshot::restore_for_setup(context, server, &self.snapshot)?;
+        snapshot::restore_for_setup(context, server, self.snapshot.clone())?;
         take_valid_token(context, server, &files)?;
-        context.say(&format!(
-            "The server is as in {path}. Later changes are lost, and tokens deleted since then are valid again, except \
-             those of removed boards."
-        ));
         let client = server.connect(context, &server.management_token())?;
-        context.say("If you have removed a board in the web UI since then, pass it to `device remove` again.");
-        after_snapshot(context, &Access { client, directory: Some(server.home.cluster()) });
+        // The snapshot has the result of the backup before it, which may have failed.
+        if let Err(why) = reports::write(client.clone(), NAME, self.time().map_or_else(UnixTime::now, UnixTime), None) {
+            context.complain(&format!("Warning: {why}"));
+        }
+        context.say(&format!(
+            "The server is as in {path}. Later changes are lost, and tokens deleted since then are valid again."
+        ));
+        after_snapshot(context, &Access { client: client.clone(), directory: Some(server.home.cluster()) });
+        name_admitted_boards(context, &client);
         if plan::master_config(&server.home)?.is_some_and(|config| config.bootstrap_expect() == Some(1)) {
             context.say("If you have added servers since then, this is a second cluster: see \"Split cluster\" in the manual's troubleshooting.");
         }
@@ -184,15 +153,16 @@ impl Backup {
     /// Copies the backup to the server's own. Later ones then get higher numbers than the user's old copies.
     fn continue_numbers(&self, server: &Server) -> Result<(), String> {
         Home::create(&server.backup_dir())?;
-        for from in [SavedFiles::beside(&self.snapshot), self.snapshot.clone()] {
-            let to = server.backup_dir().join(from.file_name().unwrap_or_default());
-            if from.exists() && !to.exists() {
-                fs::read(&from)
-                    .and_then(|bytes| whole_file::write(&to, &bytes))
-                    .map_err(|error| failed(&to, &error))?;
-            }
+        let snapshot = server.backup_dir().join(&self.name);
+        if snapshot.exists() {
+            return Ok(());
         }
-        Ok(())
+        if let Some(files) = &self.files {
+            let beside = SavedFiles::beside(&snapshot);
+            let written = files.encode().and_then(|bytes| whole_file::write(&beside, &bytes));
+            written.map_err(|error| failed(&beside, &error))?;
+        }
+        whole_file::write(&snapshot, &self.snapshot).map_err(|error| failed(&snapshot, &error))
     }
 
     fn name_losses(&self, context: &mut Context<'_>, server: &Server) {
@@ -201,6 +171,9 @@ impl Backup {
             Some(SavedFiles { manifest, .. }) => {
                 manifest.unsaved.iter().for_each(|what| context.say(&format!("- {what}")));
                 manifest.of_others.iter().for_each(|path| context.say(&format!("- {}", path.display())));
+                for link in manifest.links.iter().filter(|link| !link.is_symlink()) {
+                    context.say(&format!("- the link {}, which is a copy of its target now", link.display()));
+                }
             }
             None => context.say(&format!(
                 "- files that were only in {}, such as ui.hcl, and a gossip key that is not in the cluster directory",
@@ -211,6 +184,24 @@ impl Backup {
             "- other programs, and your files in other directories, such as scripts of checks and keys for OTA updates",
         );
         context.say(&format!("Emulated boards start with `{} device start NAME`.\n", context.product.command()));
+    }
+}
+
+/// Says which boards have a valid token. The records only know of later removals if they are newer than the backup.
+fn name_admitted_boards(context: &mut Context<'_>, client: &Client) {
+    let boards = match client.list::<Value>("/v1/acl/tokens", &[]) {
+        Ok(tokens) => {
+            let policies = tokens.iter().flat_map(|token| links(token, "Policies")).map(|link| text(link, "Name"));
+            let names = policies.filter(|name| is_policy_name(name)).map(|name| &name[ROLE.len() + 1..]);
+            one_line(&Vec::from_iter(BTreeSet::from_iter(names)).join(", "))
+        }
+        Err(error) => format!("all of the backup, because the tokens cannot be read: {error}"),
+    };
+    if !boards.is_empty() {
+        context.say(&format!(
+            "These boards are admitted: {boards}\nIf you have removed or replaced one of them since the backup, its old token \
+             may work again. Repeat `device remove` or `device replace` for it."
+        ));
     }
 }
 
@@ -237,10 +228,9 @@ fn check_runner(context: &Context<'_>, server: &Server, saved: &SavedFiles) -> R
 }
 
 /// Whether this machine still has files of the backup's cluster. Those of another cluster are an error.
-fn is_here(context: &Context<'_>, server: &Server, files: &BTreeMap<PathBuf, &SavedFile>) -> Result<bool, String> {
+fn is_here(context: &Context<'_>, server: &Server, saved: &SavedFiles) -> Result<bool, String> {
     let certificate = |bytes: &[u8]| CertificateDer::from_pem_slice(bytes).ok();
-    let saved = files.get(&server.master_dir().join(AUTHORITY)).and_then(|file| certificate(&file.bytes));
-    let saved = saved.ok_or("This backup lacks the cluster directory. Name the .snap file of an older one")?;
+    let saved = saved.authority().ok_or("This backup lacks the cluster directory. Name an older one")?;
     let folders = [server.master_dir(), server.config_dir()];
     let present: Vec<_> =
         folders.iter().filter_map(|folder| certificate(&fs::read(folder.join(AUTHORITY)).ok()?)).collect();
@@ -305,7 +295,7 @@ fn write_lost<'a>(server: &Server, files: &'a BTreeMap<PathBuf, &SavedFile>) -> 
 fn keep_present_data(context: &mut Context<'_>, server: &Server) -> Result<(), String> {
     let archive = backup::download(&server.connect(context, &server.management_token())?);
     let archive = archive.map_err(|why| format!("Error saving the server's present data: {why}"))?;
-    let path = server.backup_dir().join("before-restore.snap");
+    let path = server.backup_dir().join(backup::BEFORE_RESTORE);
     whole_file::write(&path, &archive).map_err(|error| failed(&path, &error))?;
     context.say(&format!("What the server had before this restore is in {}.", path.display()));
     Ok(())

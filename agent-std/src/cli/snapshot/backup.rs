@@ -1,6 +1,7 @@
 //! `snapshot backup`: saves a verified snapshot into a directory, and deletes the oldest ones there.
 
 mod directory;
+pub(in crate::cli) mod reports;
 
 use std::{
     path::{Path, PathBuf},
@@ -9,13 +10,12 @@ use std::{
 };
 
 use agent_base::{clock::UnixTime, go_duration::parse_duration};
-use agent_health::backups::{KEYS, Report};
 use bytes::Bytes;
 use clap::ArgMatches;
 use hyper::Method;
 use indicatif::ProgressBar;
 
-pub(in crate::cli) use self::directory::{snapshots, verify};
+pub(in crate::cli) use self::directory::{BEFORE_RESTORE, is_own_file, next_name, snapshots, snapshots_among};
 use crate::cli::{
     CommandKind, Spec,
     client::Client,
@@ -35,7 +35,7 @@ pub(in crate::cli) const SPEC: Spec = Spec {
     usage: "[options] DIRECTORY",
     about: "Saves a snapshot as DIRECTORY/lictor-NUMBER-TIME.snap, reads it back and verifies it. Only then does it delete the \
             oldest files with such names. If anything fails, the exit code is 1. The package's lictor-backup.timer runs this \
-            command.\n\n\
+            command. For a copy that you keep elsewhere, use `{cmd} backup FILE`.\n\n\
             The token needs the rule snapshot = \"read\", or acl = \"write\". A snapshot contains all secrets of the cluster, \
             including those of all tokens.\n\n$ {cmd} snapshot backup -keep=28 /var/lib/lictor-backup",
     kind: CommandKind::Leaf {
@@ -66,8 +66,6 @@ pub(in crate::cli) const SPEC: Spec = Spec {
 const DEFAULT_KEEP: usize = 28;
 /// Timeout of the download. The largest archive has 1 GiB, which takes this long at 5 Mbit/s.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// Timeout of the report. An agent waits up to 7 s for a leader.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time between two checks with `-repeat`.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -190,11 +188,7 @@ impl Job<'_> {
             Ok(unsaved) => Some(format!("it lacks files: {}", unsaved.join("; "))),
             Err(why) => Some(why.clone()),
         };
-        let value = serde_json::to_vec(&Report { time: UnixTime::now(), error }).map_err(|error| error.to_string())?;
-        let write = |client: Client| {
-            let written = client.with_timeout(REPORT_TIMEOUT).put(&format!("/v1/kv/{KEYS}{node}"), &[], value.clone());
-            written.map(drop).map_err(|error| format!("Error writing the result to the key {KEYS}{node}: {error}"))
-        };
+        let write = |client: Client| reports::write(client, node, UnixTime::now(), error.clone());
         // The token of the backups may be the cause of the failure.
         (self.connect)(context).and_then(write).or_else(|why| match self.server() {
             Ok(Some(server)) => write(server.connect(context, &server.management_token())?),

@@ -15,9 +15,7 @@ use crate::cli::{
     cluster::folder::MANAGEMENT,
     context::Context,
     own_server::{
-        first_token,
-        saved_files::SavedFiles,
-        secrets,
+        first_token, secrets,
         server::{BACKUP_POLICY, NAME, Server},
     },
 };
@@ -95,20 +93,20 @@ pub(in crate::cli) fn replace_token(context: &Context<'_>, server: &Server, form
     client.delete(&format!("/v1/acl/token/{accessor}"), &[]).map(drop).map_err(failed)
 }
 
-/// Says what `snapshot restore` has not done, and `setup -restore` would.
-pub(super) fn name_the_rest(context: &mut Context<'_>, server: &Server, snapshot: &Path) {
+/// Says what `snapshot restore` has not done, and `setup -restore` would. `backup` is its argument, if that also has files.
+pub(super) fn name_the_rest(context: &mut Context<'_>, server: &Server, backup: Option<&Path>) {
     if first_token::is_unknown(context, server, &server.management_token()) == Ok(true) {
         context.complain(&format!(
             "Warning: the snapshot lacks the token in {}. Write one of its management tokens there, which are valid again.",
             server.management_token().display()
         ));
     }
-    if SavedFiles::beside(snapshot).exists() {
+    if let Some(backup) = backup {
         context.complain(&format!(
             "This backup also has the server's files, with its config files and its own services. If any are lost, run \
              `{} setup -restore={}`.",
             server.command(context),
-            snapshot.display()
+            backup.display()
         ));
     } else {
         context.complain("A snapshot has no config files, such as ui.hcl, and no gossip key. Those stay as they are.");

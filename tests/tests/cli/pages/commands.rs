@@ -22,9 +22,8 @@ pub const WIKI_TOKEN: &str =
 pub const GROW: &str = "set -e; lictor cluster create -server=10.0.0.1 -server=10.0.0.2 -server=10.0.0.3
     lictor acl enable
     for n in 2 3; do scp -r $CLUSTER/server-$n/. root@10.0.0.$n:/etc/lictor; done";
-/// Writes a key, takes a backup, and packs all backups.
-pub const BACK_UP: &str =
-    "lictor kv put colour blue && sudo lictor setup && tar -c -C /var/lib lictor-backup > lictor-backup.tar";
+/// Writes a key, and takes a backup.
+pub const BACK_UP: &str = "lictor kv put colour blue && sudo lictor backup lictor-backup.tar";
 /// Leaves a machine with only the package and the reader's working directory.
 pub const LOSE_DISK: &str =
     "sudo systemctl stop lictor && rm -rf ~/.local /etc/lictor/* /etc/default/lictor* /var/lib/lictor*";

@@ -3,7 +3,7 @@
 use agent_tests::pages::{
     FIRST_SERVICE, Part,
     Step::{
-        HasPackage, Instead, IsValid, PrintsAtOnce, Runs, Saves, SetUp, Shows, ShowsInstead, Skips, Starts,
+        HasPackage, Instead, IsValid, Prints, PrintsAtOnce, Runs, Saves, SetUp, Shows, ShowsInstead, Skips, Starts,
         StartsInstead, Stops, Writes,
     },
 };
@@ -46,6 +46,7 @@ pub const PARTS: &[Part] = &[
             ("lictor cluster create", Runs(ONE)),
             ("lictor acl enable", Shows("server-1", "have not joined yet")),
             ("scp", Runs(ONE)),
+            ("sudo cp", Runs(CLIENT)),
             ("sudo systemctl enable", Runs(CLIENT)),
             ("lictor members", Shows("server-1", "10.0.0.2:8301  alive")),
             ("", Instead(ONE, "lictor kv put app/port 80")),
@@ -68,8 +69,8 @@ pub const PARTS: &[Part] = &[
         machines: SERVERS,
         steps: &[
             ("", SetUp),
-            ("(umask 077", Runs(ONE)),
-            ("lictor snapshot save", Runs(ONE)),
+            ("sudo lictor backup", PrintsAtOnce("server-1")),
+            ("sudo lictor backup", Runs(ONE)),
             ("", Instead(ONE, "lictor device provision -out=pump.img pump")),
             ("lictor snapshot restore", Runs(ONE)),
             ("lictor device restore", Shows("server-1", "Boards restored: 1")),
@@ -78,11 +79,13 @@ pub const PARTS: &[Part] = &[
             ("", Instead(ONE, GROW)),
             ("", Instead(OTHERS, "sudo systemctl enable --now lictor")),
             ("", ShowsInstead("server-1", "lictor operator raft list-peers | grep -c true", "3")),
+            ("", Instead(ONE, "sudo lictor setup")),
             ("", Instead(ONE, BACK_UP)),
             ("", Instead(SERVERS, LOSE_DISK)),
-            ("tar -xf lictor-backup.tar", Runs(ONE)),
-            ("tar -xf", Runs(ONE)),
-            ("for n in 2 3; do scp", Runs(ONE)),
+            ("sudo lictor setup -restore", Prints("server-1")),
+            ("scp", Runs(ONE)),
+            ("scp", Runs(ONE)),
+            ("sudo cp", Runs(OTHERS)),
             // One of these two then usually leads, and lacks the config file with the management token.
             ("", Instead(OTHERS, "echo 'performance { raft_multiplier = 2 }' > /etc/lictor/first.hcl")),
             ("sudo systemctl enable", Runs(OTHERS)),
@@ -105,7 +108,6 @@ pub const PARTS: &[Part] = &[
             ("", ShowsInstead("server-1", "lictor device list", "passing")),
             ("", Instead(ONE, BACK_UP)),
             ("", Instead(ONE, LOSE_DISK)),
-            ("tar", Runs(ONE)),
             ("sudo lictor setup -restore", PrintsAtOnce("server-1")),
             ("lictor status", Shows("server-1", "unknown: it has not reported since the restore")),
             ("", ShowsInstead("server-1", REPORT, "Reported")),

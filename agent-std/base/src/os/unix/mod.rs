@@ -46,7 +46,7 @@ pub use self::{
     terminal::{HiddenInput, is_socket, open_serial_port, serial_ports},
     users::{
         USER_DATA, create_private_dir, detach, hand_over, home_of, inherit_owner, is_listening, is_root, set_mode,
-        terminate,
+        set_owner, terminate,
     },
 };
 

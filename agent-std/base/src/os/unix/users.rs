@@ -3,7 +3,7 @@
 use std::{
     fs, io,
     os::unix::{
-        fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, lchown},
+        fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown, lchown},
         process::CommandExt as _,
     },
     path::{Path, PathBuf},
@@ -57,6 +57,14 @@ fn parent_of(path: &Path) -> &Path {
 /// The system's error.
 pub fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(mode))
+}
+
+/// Gives an open file to the user with this ID, and to a group.
+///
+/// # Errors
+/// The system's error.
+pub fn set_owner(file: &fs::File, user: u32, group: Option<u32>) -> io::Result<()> {
+    fchown(file, Some(user), group)
 }
 
 /// Gives everything in a user's directory to that user, after root has written there. It follows no link.

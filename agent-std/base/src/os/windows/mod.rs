@@ -47,7 +47,7 @@ pub use self::{
     unix_sockets::{UnixDatagram, UnixListener, UnixStream, has_unix_sockets, listen_at},
     users::{
         USER_DATA, create_private_dir, detach, hand_over, home_of, inherit_owner, is_listening, is_root, set_mode,
-        terminate,
+        set_owner, terminate,
     },
 };
 

@@ -71,3 +71,11 @@ pub fn set_mode(_path: &Path, _mode: u32) -> io::Result<()> {
 pub fn inherit_owner(_path: &Path) -> io::Result<()> {
     Ok(())
 }
+
+/// Has no effect, because Windows has no `sudo`.
+///
+/// # Errors
+/// Never on this system.
+pub fn set_owner(_file: &fs::File, _user: u32, _group: Option<u32>) -> io::Result<()> {
+    Ok(())
+}

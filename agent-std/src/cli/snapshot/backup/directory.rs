@@ -18,6 +18,9 @@ use crate::cli::{
     snapshot::checked,
 };
 
+/// The snapshot of what the server had before `setup -restore`.
+pub(in crate::cli) const BEFORE_RESTORE: &str = "before-restore.snap";
+
 /// A new backup.
 #[derive(Debug)]
 pub(super) struct Saved {
@@ -43,9 +46,7 @@ pub(super) fn store(
         list(folder, suffix)?.iter().try_for_each(|(_, draft)| delete(draft))?;
     }
     let older = list(folder, ".snap")?;
-    let number = older.first().map_or(1, |(newest, _)| u64::from(*newest) + 1);
-    let time = humantime::format_rfc3339_seconds(now.max(SystemTime::UNIX_EPOCH)).to_string().replace(['-', ':'], "");
-    let path = folder.join(format!("lictor-{number:06}-{time}.snap"));
+    let path = folder.join(next_name(folder, now));
     // The snapshot comes last, so that none lacks its files.
     let beside = SavedFiles::beside(&path);
     if let Some(files) = files {
@@ -100,25 +101,45 @@ pub(super) fn younger_than(folder: &Path, limit: Duration, now: SystemTime) -> R
     Ok(newest.filter(|path| age(path).is_some_and(|age| age < limit)))
 }
 
+/// Returns the snapshots among these paths, the newest first.
+pub(in crate::cli) fn snapshots_among(paths: Vec<PathBuf>) -> Vec<PathBuf> {
+    numbered(paths, ".snap").into_iter().map(|(_, path)| path).collect()
+}
+
+/// Returns the file name of the snapshot that follows those in `folder`.
+pub(in crate::cli) fn next_name(folder: &Path, now: SystemTime) -> String {
+    let older = list(folder, ".snap").unwrap_or_default();
+    let number = older.first().map_or(1, |(newest, _)| u64::from(*newest) + 1);
+    let time = humantime::format_rfc3339_seconds(now.max(SystemTime::UNIX_EPOCH)).to_string().replace(['-', ':'], "");
+    format!("lictor-{number:06}-{time}.snap")
+}
+
+/// Whether Lictor writes a file with this name into the directory.
+pub(in crate::cli) fn is_own_file(path: &Path) -> bool {
+    path.ends_with(BEFORE_RESTORE) || [".snap", ".files.tar.gz"].iter().any(|suffix| number(path, suffix).is_some())
+}
+
 /// Returns the files `lictor-NUMBER-TIME` with this suffix and their numbers, the newest first.
 fn list(folder: &Path, suffix: &str) -> Result<Vec<(u32, PathBuf)>, String> {
-    let number = |path: &Path| {
-        let name = path.file_name()?.to_str()?.strip_prefix("lictor-")?.strip_suffix(suffix)?;
-        let (number, time) = name.split_once('-')?;
-        let is_time = time.replace(|letter: char| letter.is_ascii_digit(), "0") == "00000000T000000Z";
-        number.parse().ok().filter(|_| is_time)
-    };
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder).map_err(|error| failed("reading", folder, &error))? {
-        let path = entry.map_err(|error| failed("reading", folder, &error))?.path();
-        found.extend(number(&path).map(|number| (number, path)));
-    }
+    let paths = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    Ok(numbered(paths.map_err(|error| failed("reading", folder, &error))?, suffix))
+}
+
+fn numbered(paths: Vec<PathBuf>, suffix: &str) -> Vec<(u32, PathBuf)> {
+    let mut found = Vec::from_iter(paths.into_iter().filter_map(|path| Some((number(&path, suffix)?, path))));
     found.sort_unstable_by(|a, b| b.cmp(a));
-    Ok(found)
+    found
+}
+
+fn number(path: &Path, suffix: &str) -> Option<u32> {
+    let name = path.file_name()?.to_str()?.strip_prefix("lictor-")?.strip_suffix(suffix)?;
+    let (number, time) = name.split_once('-')?;
+    let is_time = time.replace(|letter: char| letter.is_ascii_digit(), "0") == "00000000T000000Z";
+    number.parse().ok().filter(|_| is_time)
 }
 
 /// Returns the index of an archive, or why it is damaged. The outer error means that it cannot be opened.
-pub(in crate::cli) fn verify(path: &Path) -> Result<Result<u64, ArchiveError>, String> {
+fn verify(path: &Path) -> Result<Result<u64, ArchiveError>, String> {
     let file = File::open(path).map_err(|error| failed("reading", path, &error))?;
     Ok(archive::read(file, |_| Ok(())).map(|(meta, ())| meta.index))
 }
