@@ -3,20 +3,13 @@
 use agent_tests::pages::{
     Part, Step,
     Step::{HasPackage, Instead, ShowsInstead, StartsInstead},
+    stand_ins::FAILS,
 };
 
 use crate::tutorial::install_firmware;
 
 const ONE: &[&str] = &["server-1"];
 
-/// `fails TEXT COMMAND…` succeeds if the command fails, and prints the text.
-const FAILS: &str = r#"cat > /opt/wrappers/fails <<'END'
-#!/bin/sh
-text=$1; shift
-if printed=$("$@" 2>&1); then echo "it has succeeded: $printed"; exit 1; fi
-echo "$printed"; echo "$printed" | grep -qF -- "$text"
-END
-chmod 755 /opt/wrappers/fails"#;
 /// Adds the board `lost` in the background, with a token that lacks the firmware's service, so that the command keeps
 /// waiting. `$job` is its process, and `says TEXT` waits until it has printed the text.
 const START_TO_ADD: &str = r#"set -e
@@ -92,6 +85,9 @@ http.server.HTTPServer(("127.0.0.1", 9001), Receiver).serve_forever()'"#;
 /// Removes the node `pump` from the catalog, which is then as right after the restore of a snapshot without it.
 const DEREGISTER_PUMP: &str = r#"curl -fsS -X PUT -H "X-Consul-Token: $(cat $OWN/cluster/management-token)" \
     -d '{"Node": "pump"}' http://127.0.0.1:8500/v1/catalog/deregister"#;
+/// Registers a node at the server's address, as another program may do.
+const REGISTER_EXTERNAL: &str = r#"curl -fsS -X PUT -H "X-Consul-Token: $(cat $OWN/cluster/management-token)" \
+    -d '{"Node": "external", "Address": "10.0.0.1"}' http://127.0.0.1:8500/v1/catalog/register"#;
 /// The directory of the user's files.
 const OWN: &str = "export OWN=/opt/home/.local/share/lictor";
 /// Succeeds if neither the cluster nor the user's directory knows the board `lost`.
@@ -183,6 +179,49 @@ fn another_agent_is_never_overwritten() {
             "lictor kv put colour blue && mv $OWN $OWN.away && fails 'as the user who has set it up' sudo lictor setup",
         ),
         run("sudo lictor setup -restore=/var/lib/lictor-backup | grep 'has its data' && lictor kv get colour"),
+    ]);
+}
+
+#[test]
+fn setup_names_its_files_and_missing_units_and_stop_closes_the_sockets() {
+    on_a_machine(&[
+        run("export UNITS=/etc/systemd/system"),
+        run(
+            "mv $UNITS/lictor-backup.* . && fails 'lacks lictor-backup.service and lictor-backup.timer' sudo lictor setup",
+        ),
+        run("sudo lictor stop && mv lictor-backup.* $UNITS"),
+        run("sudo systemctl enable --now lictor-dns.socket && sudo lictor setup >said && ! grep Installed said"),
+        run("sudo lictor stop && sudo lictor stop && test -z \"$(ls $UNITS/sockets.target.wants)\""),
+        run("echo 'node_meta { room = \"hall\" }' > $OWN/cluster/server-1/room.hcl && sudo lictor setup >said"),
+        run("test \"$(grep Installed said)\" = 'Installed /etc/lictor/room.hcl'"),
+        run("test $(ls $UNITS/sockets.target.wants) = lictor-dns.socket"),
+        run("rm $OWN/cluster/server-1/room.hcl && sudo lictor setup | grep 'Removed /etc/lictor/room.hcl'"),
+    ]);
+}
+
+#[test]
+fn a_move_takes_along_what_was_registered_at_the_address() {
+    on_a_machine(&[
+        StartsInstead(ONE, "sh -c 'touch s3cr3t && exec python3 -m http.server 8123'"),
+        ShowsInstead("server-1", "curl --fail 10.0.0.1:8123", "s3cr3t"),
+        run("lictor setup"),
+        run("export ADD='lictor services register -port=8123 -interval=1s'"),
+        run("$ADD -name=pihole -address=10.0.0.1 -http=/s3cr3t -tag=dns && $ADD -name=ssh -address=10.0.0.1 -tcp"),
+        run(
+            "$ADD -name=home -address=10.0.0.1 -http=/s3cr3t -checked-by=agent && $ADD -name=nas -address=10.0.0.10 -tcp",
+        ),
+        run(REGISTER_EXTERNAL),
+        run("echo 'lictor { ui_url = \"https://10.0.0.1\" }' > $OWN/config/ui.hcl"),
+        run("ip address del 10.0.0.1/24 dev eth0 && ip address add 10.0.0.7/24 dev eth0"),
+        ShowsInstead("server-1", "lictor status || true", "pihole"),
+        run("lictor setup -bind=10.0.0.7 >said && cat said && grep -x '.*moved with it: home, pihole, ssh' said"),
+        run("grep -x '.*register them again: external' said && grep 'ui.hcl still mentions 10.0.0.1' said"),
+        ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 dns.pihole.service.consul", "10.0.0.7"),
+        ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 ssh.service.consul", "10.0.0.7"),
+        ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 home.service.consul", "10.0.0.7"),
+        ShowsInstead("server-1", "curl -s 127.0.0.1:8500/v1/health/checks/pihole", "http://10.0.0.7:8123/xxxxx: 200"),
+        run("test $(dig +short @127.0.0.1 -p 8600 ssh.node.consul) = 10.0.0.7"),
+        run("test $(dig +short @127.0.0.1 -p 8600 nas.node.consul) = 10.0.0.10"),
     ]);
 }
 

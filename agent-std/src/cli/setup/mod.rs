@@ -167,7 +167,7 @@ fn complete(context: &mut Context<'_>, server: &mut Server) -> Result<(), String
             .complain(&format!("Warning: the server and the cluster directory may have different gossip keys. {why}"));
     }
     own_services::follow_token(context, server)?;
-    relocate::report(context, server)?;
+    relocate::finish(context, server)?;
     backups::take(context, server)
 }
 

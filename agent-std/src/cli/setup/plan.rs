@@ -1,6 +1,10 @@
 //! Finds the user's server, or decides where a new one goes. It refuses whatever would disturb another agent.
 
-use std::{fs, net::IpAddr, path::Path};
+use std::{
+    fs,
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
 
 use agent_base::os;
 use agent_config::load::Format;
@@ -107,14 +111,18 @@ pub(super) fn master_config(home: &Home) -> Result<Option<Config>, String> {
     Ok(configs.into_iter().find(|config| config.name == NAME && config.path.with_file_name(SOCKET_FILE).exists()))
 }
 
+/// Returns the directories whose config files the server reads.
+pub(super) fn config_dirs(server: &Server) -> Vec<PathBuf> {
+    match server.record.runner {
+        Runner::Systemd => vec![server.config_dir(), CONSUL_CONFIG.into()],
+        Runner::User => vec![server.config_dir()],
+    }
+}
+
 /// Refuses the places of another agent, which may only be stopped.
 pub(super) fn check_unused(context: &Context<'_>, server: &Server, is_restored: bool) -> Result<(), String> {
     let entries = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut config_dirs = vec![server.config_dir()];
-    if server.record.runner == Runner::Systemd {
-        config_dirs.push(CONSUL_CONFIG.into());
-    }
-    let config = config_dirs.iter().flat_map(|folder| entries(folder)).find(|file| Format::of(file).is_some());
+    let config = config_dirs(server).iter().flat_map(|folder| entries(folder)).find(|file| Format::of(file).is_some());
     let cluster = entries(&server.home.cluster()).next().filter(|_| !is_restored);
     let found = config.or_else(|| entries(&server.data_dir()).next()).or(cluster);
     match found {

@@ -1,11 +1,14 @@
 //! Moves the server to another address of its machine, with all its data.
 
+mod registrations;
+
 use std::{collections::BTreeSet, fs, net::IpAddr};
 
-use agent_config::load::Format;
+use agent_config::load::{self, Format};
 use agent_embedded::provision::Settings;
 use agent_health::NodeKind;
 
+use super::plan;
 use crate::cli::{
     acl::enable::boards::kind_of,
     client::text,
@@ -34,13 +37,14 @@ pub(super) fn write_files(context: &Context<'_>, server: &mut Server, new: IpAdd
     server.save()
 }
 
-/// Says who still has the address from which the server has moved, if it has.
+/// If the server has moved, takes along what was registered at its former address, and says who still has that.
 ///
 /// # Errors
-/// The catalog or a file cannot be read.
-pub(super) fn report(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
+/// The catalog cannot be read, a file cannot be written, or the server does not start.
+pub(super) fn finish(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
     let Some(old) = server.record.moved_from else { return Ok(()) };
     context.say(&format!("{NAME} has moved from {old} to {}, with all its data.", server.record.address));
+    registrations::follow(context, server, old)?;
     let client = server.connect(context, &server.management_token())?;
     let nodes = client.list("/v1/catalog/nodes", &[]).map_err(|error| format!("Error reading the catalog: {error}"))?;
     let (mut outdated, mut unknown) = (BTreeSet::new(), BTreeSet::new());
@@ -104,8 +108,8 @@ fn check_own_files(server: &Server) -> Result<(), String> {
 
 /// Returns the paths of the server's config files that mention an address.
 fn files_with(server: &Server, address: IpAddr) -> Vec<String> {
-    let folder = server.config_dir();
-    let paths = install::file_names(&folder).unwrap_or_default().into_iter().map(|name| folder.join(name));
+    let folders = plan::config_dirs(server);
+    let paths = folders.iter().flat_map(|folder| load::expand(folder).unwrap_or_default());
     let found = paths.filter(|path| {
         Format::of(path).is_some() && fs::read_to_string(path).is_ok_and(|text| mentions(&text, address))
     });
