@@ -38,7 +38,6 @@ pub(super) const SPEC: Spec = Spec {
 };
 
 /// Returns a sentence that says how to take a backup of the cluster that a command has used.
-#[expect(dead_code, reason = "the hints of `services` will call it")]
 pub(super) fn advice(context: &Context<'_>, matches: &ArgMatches) -> String {
     match Server::in_use(context, matches) {
         Ok(Some(server)) => format!("`{} backup FILE` takes a new one.", server.command(context)),

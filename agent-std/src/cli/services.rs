@@ -25,7 +25,7 @@ use serde_json::{Map, Value, json};
 
 use self::target::Target;
 use super::{
-    CommandKind, Spec,
+    CommandKind, Spec, backup,
     client::Client,
     context::{Context, Outcome},
     flags, goflags,
@@ -166,7 +166,7 @@ fn register(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             report.notes.push(NOT_TRIED.to_owned());
         }
         if report.watched && report.replaced.is_empty() {
-            report.notes.push(format!("Earlier backups lack {name}. `lictor snapshot save FILE` makes a new one."));
+            report.notes.push(format!("Earlier backups lack {name}. {}", backup::advice(context, matches)));
         }
         context.say(&format!("Registered service: {name}"));
         report::print(context, &report);

@@ -63,7 +63,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         }
     }
     if has_moved {
-        context.say("Save a new snapshot now. Restoring an earlier one would end the watching of these hosts.");
+        let advice = crate::cli::backup::advice(context, matches);
+        context.say(&format!("Restoring an earlier backup would end the watching of these hosts. {advice}"));
     }
     if failures > 0 {
         return Err(format!("Services that have not moved: {failures}").into());
