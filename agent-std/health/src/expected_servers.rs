@@ -16,6 +16,8 @@ pub struct ExpectedServers {
     pub missing: Vec<ServerName>,
     /// The addresses of the servers that are alive, and would begin a cluster alone if they lost their data.
     pub bootstrapping: Vec<String>,
+    /// Whether the server has started over without its data. It then knows no token, so nothing else can say that.
+    pub has_lost_data: bool,
 }
 
 /// What is known of a server.

@@ -40,6 +40,7 @@ mod rows;
 mod search;
 pub mod silences;
 pub mod sites;
+pub mod storage;
 mod symptoms;
 #[cfg(test)]
 mod tests;

@@ -26,6 +26,10 @@ pub enum ProblemKind {
     Split,
     /// The disk of a server is full.
     Disk,
+    /// The disk of a server is read-only or stalled, or its data is damaged.
+    DiskFailure,
+    /// A single server has started over without its data.
+    LostData,
     /// The clock of a server differs from those of the others, or that of an agent is behind a time that has passed.
     Clock,
     /// The machine of a server does not have the server's address.
@@ -52,6 +56,8 @@ pub enum ProblemKind {
     Unheard,
     /// No server has a current result for a watched host.
     Unchecked,
+    /// Watched hosts stay unchecked, and no other problem explains that.
+    Watching,
     /// A node has the mark of a watched host, but not exactly its check.
     InvalidWatch,
     /// The heartbeat of a remote board is overdue, but its deadline has not passed yet.
@@ -112,6 +118,8 @@ impl ProblemKind {
             ProblemKind::Servers => "servers",
             ProblemKind::Split => "split cluster",
             ProblemKind::Disk => "disk full",
+            ProblemKind::DiskFailure => "disk failure",
+            ProblemKind::LostData => "lost data",
             ProblemKind::Clock => "clock",
             ProblemKind::Address => "address",
             ProblemKind::Backup => "backup",
@@ -125,6 +133,7 @@ impl ProblemKind {
             ProblemKind::Broker => "MQTT broker",
             ProblemKind::Unheard => "no gateway",
             ProblemKind::Unchecked => "not checked",
+            ProblemKind::Watching => "watching",
             ProblemKind::InvalidWatch => "invalid watch",
             ProblemKind::Late => "late heartbeat",
             ProblemKind::Nat => "NAT timeout",
@@ -150,6 +159,10 @@ pub enum Announced {
     Split,
     /// The disk of a server is full.
     DiskFull,
+    /// The disk of a server does not finish writes.
+    DiskStalled,
+    /// A single server has started over without its data.
+    DataLost,
     /// A server listens at an address that its machine does not have.
     AddressGone {
         /// That address.
@@ -202,6 +215,8 @@ impl Announced {
             Some(match tag {
                 "split" => Self::Split,
                 "disk_full" => Self::DiskFull,
+                "disk_stalled" => Self::DiskStalled,
+                "data_lost" => Self::DataLost,
                 "no_address" => {
                     let (missing, present) = value.split_once(' ').unwrap_or((value, ""));
                     Self::AddressGone { missing: missing.parse().ok()?, present: present.parse().ok() }
@@ -241,6 +256,8 @@ impl Announced {
         match self {
             Self::Split => tag("split", YES),
             Self::DiskFull => tag("disk_full", YES),
+            Self::DiskStalled => tag("disk_stalled", YES),
+            Self::DataLost => tag("data_lost", YES),
             Self::AddressGone { missing, present: None } => tag("no_address", &missing.to_string()),
             Self::AddressGone { missing, present: Some(present) } => tag("no_address", &format!("{missing} {present}")),
             Self::CertificateEnds(end) => tag("cert_ends", &end.to_string()),
@@ -288,6 +305,8 @@ impl Announced {
             self,
             Self::Split
                 | Self::DiskFull
+                | Self::DiskStalled
+                | Self::DataLost
                 | Self::Notify(_)
                 | Self::NoLeader
                 | Self::BoardPortClosed
@@ -315,6 +334,8 @@ impl Announced {
                 "the disk of data_dir is full. If that is so on most servers, all other states may be out of date",
             )
             .critical(),
+            Self::DiskStalled => Finding::stalled_disk(node),
+            Self::DataLost => Finding::lost_data(node),
             Self::AddressGone { missing, present } => {
                 new(ProblemKind::Address, &address_text(missing, present)).critical()
             }
@@ -415,7 +436,7 @@ mod tests {
     use super::*;
 
     /// Tags as releases write them. Never rewrite these.
-    const RELEASED: [(&str, &str); 21] = [
+    const RELEASED: [(&str, &str); 23] = [
         ("split", "1"),
         ("disk_full", "1"),
         ("cert_ends", "2027-01-15T08:00:00Z"),
@@ -437,6 +458,8 @@ mod tests {
         ("no_address", "10.0.0.1"),
         ("no_address", "10.0.0.1 10.0.0.7"),
         ("clock_behind", "2027-01-15T08:00:00Z"),
+        ("disk_stalled", "1"),
+        ("data_lost", "1"),
     ];
 
     #[test]

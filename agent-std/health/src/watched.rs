@@ -10,6 +10,13 @@ impl Finding {
         Finding::new(ProblemKind::Unchecked, node, text)
     }
 
+    /// Hosts have been [unchecked](Finding::unchecked) for longer than a start takes. Unlike those findings, it sends an alert.
+    pub fn not_watching() -> Self {
+        let text = "some watched hosts have no current result, so their failures would cause no alert. The leader's log \
+                    says why";
+        Finding::new(ProblemKind::Watching, "", text)
+    }
+
     /// The node has the mark of a watched host, but not exactly its check.
     pub fn invalid_host(node: &str) -> Self {
         let text = "unknown: its service lacks the check lictor-watch, or it has another check that nobody runs. \

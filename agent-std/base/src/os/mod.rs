@@ -6,6 +6,7 @@
 
 mod addresses;
 mod advice;
+mod disk_errors;
 #[cfg(target_os = "linux")]
 mod linux;
 #[cfg(not(target_os = "linux"))]
@@ -21,6 +22,7 @@ mod windows;
 
 pub use addresses::{main_address, network_addresses};
 pub use advice::{how_to_get_qemu, port_advice, serial_port_advice};
+pub use disk_errors::is_disk_failure;
 #[cfg(target_os = "linux")]
 pub use linux::*;
 #[cfg(not(target_os = "linux"))]

@@ -6,7 +6,7 @@ use std::{
 };
 
 use agent_base::model::DcRequest;
-use agent_health::{ExpectedServers, ServerName};
+use agent_health::{Announced, ExpectedServers, ServerName};
 use agent_rpc::authorizer::Resource;
 use tokio::time::timeout;
 
@@ -71,7 +71,11 @@ fn compare(members: &[Member], peers: Option<&[String]>, bootstrap_expect: usize
     }
     let bootstrapping = with(ALIVE).filter(|server| server.tags.contains_key("bootstrap"));
     let bootstrapping = bootstrapping.map(|server| server.addr.clone()).collect();
-    ExpectedServers { has_begun, expected, found, missing, bootstrapping }
+    let has_lost_data = with(ALIVE).any(|server| {
+        let tags = server.tags.iter().map(|(tag, value)| (tag.as_str(), value.as_str()));
+        Announced::parse(tags).any(|announced| announced == Announced::DataLost)
+    });
+    ExpectedServers { has_begun, expected, found, missing, bootstrapping, has_lost_data }
 }
 
 fn ip(address: &str) -> Option<IpAddr> {
