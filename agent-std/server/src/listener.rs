@@ -8,6 +8,7 @@ use std::{
 };
 
 use agent_base::{
+    BoxFuture,
     connect::{accept_failed, keep_alive},
     long_work::{self, GivingWay},
     metrics::Count,
@@ -16,7 +17,7 @@ use agent_base::{
 use agent_config::RpcLimits;
 use agent_core::wire::channel::FIRST_BYTE as BOARD;
 use agent_rpc::{
-    Reply,
+    Reply, RpcError,
     args::Args,
     connections::{Clients, CountedConnection},
     exchange::{Exchange, MAX_REQUEST},
@@ -52,9 +53,25 @@ pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum duration of a connection without a certificate, which can only request one.
 const CERTIFICATE_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Answers the methods that only the servers of this cluster may call. It takes the name and the encoded arguments, and
+/// returns `None` for any other method. Like Raft, these methods trust a server's certificate and address, and need no token.
+/// The future is dropped unused if the caller is no server.
+pub type ServerMethods = Arc<dyn Fn(&str, &[u8]) -> Option<BoxFuture<'static, Result<Reply, RpcError>>> + Send + Sync>;
+
 /// Serves connections until the future is dropped, which also ends all connections. Accepts TLS, and requires it where
 /// `security` does.
 pub async fn serve(listener: TcpListener, server: Server, limits: RpcLimits, security: Security) {
+    serve_with(Arc::new(|_, _| None), listener, server, limits, security).await;
+}
+
+/// Like [`serve`], with more `methods` for other servers.
+pub async fn serve_with(
+    methods: ServerMethods,
+    listener: TcpListener,
+    server: Server,
+    limits: RpcLimits,
+    security: Security,
+) {
     let (clients, unread) = (Clients::default(), Unread::default());
     let limiter = limits.calls.map(|per_second| Arc::new(PerClientLimiter::new(per_second)));
     let mut connections = tokio::task::JoinSet::new();
@@ -69,7 +86,12 @@ pub async fn serve(listener: TcpListener, server: Server, limits: RpcLimits, sec
                     // A socket that is bound to `[::]` reports IPv4 addresses in the form `::ffff:10.0.0.1`. The
                     // configuration of Raft has them in the usual form.
                     let address = peer.ip().to_canonical();
-                    let caller = RemoteCaller { address, limiter: limiter.clone(), unread: unread.clone() };
+                    let caller = RemoteCaller {
+                        address,
+                        limiter: limiter.clone(),
+                        unread: unread.clone(),
+                        server_methods: Some(Arc::clone(&methods)),
+                    };
                     connections.spawn(async move {
                         // Errors are caused by the peer. They only end its connection.
                         let _ = connection(server, stream, peer, caller, (limits, counted), &security).await;
@@ -84,7 +106,12 @@ pub async fn serve(listener: TcpListener, server: Server, limits: RpcLimits, sec
 
 /// Serves the calls of this server's own agent, which come through a pipe in the process.
 pub async fn serve_own_agent(server: Server, pipe: DuplexStream) {
-    let caller = RemoteCaller { address: Ipv4Addr::LOCALHOST.into(), limiter: None, unread: Unread::default() };
+    let caller = RemoteCaller {
+        address: Ipv4Addr::LOCALHOST.into(),
+        limiter: None,
+        unread: Unread::default(),
+        server_methods: None,
+    };
     // The agent notices the end of the pipe, and calls again.
     let _ = calls(&server, &caller, pipe, Methods::All).await;
 }
@@ -96,6 +123,8 @@ pub(crate) struct RemoteCaller {
     limiter: Option<Arc<PerClientLimiter>>,
     /// Shared by all callers.
     unread: Unread,
+    /// `None` if its certificate is not that of a server.
+    server_methods: Option<ServerMethods>,
 }
 
 impl RemoteCaller {
@@ -103,10 +132,30 @@ impl RemoteCaller {
     /// calls of their own clients.
     pub(crate) async fn wait_for_turn(&self, server: &Server) {
         let Some(limiter) = &self.limiter else { return };
-        let (servers, _) = server.shared.config.consensus.configuration();
-        if servers.iter().all(|other| other.address.ip() != self.address) {
+        if !self.has_server_address(server) {
             limiter.next(self.address).await;
         }
+    }
+
+    fn has_server_address(&self, server: &Server) -> bool {
+        let (servers, _) = server.shared.config.consensus.configuration();
+        servers.iter().any(|other| other.address.ip() == self.address)
+    }
+
+    /// Carries out a call. For any other caller than a server, the [`ServerMethods`] do not exist.
+    fn dispatch<'a>(
+        &self,
+        server: &'a Server,
+        method: &'a str,
+        args: &'a [u8],
+    ) -> BoxFuture<'a, Result<Reply, CallError>> {
+        if let Some(methods) = &self.server_methods
+            && let Some(call) = methods(method, args)
+            && self.has_server_address(server)
+        {
+            return Box::pin(async move { Ok(call.await?) });
+        }
+        server.dispatch(method, Args::Msgpack(args))
     }
 }
 
@@ -114,7 +163,7 @@ async fn connection(
     server: Server,
     mut stream: TcpStream,
     peer: SocketAddr,
-    caller: RemoteCaller,
+    mut caller: RemoteCaller,
     (limits, counted): (RpcLimits, CountedConnection),
     security: &Security,
 ) -> io::Result<()> {
@@ -148,6 +197,9 @@ async fn connection(
             .await?;
         }
         if kind != RAFT {
+            if security.admits_raft(&stream).is_err() {
+                caller.server_methods = None;
+            }
             return serve_kind(kind, stream, &server, &caller).await;
         }
         match security.admits_raft(&stream) {
@@ -244,10 +296,10 @@ async fn calls<S: AsyncRead + AsyncWrite + Unpin>(
         let result = {
             let call = async {
                 long_work::begins_with(args.len()).await;
-                let (method, args) = (&head.service_method, Args::Msgpack(&args));
+                let method = &head.service_method;
                 let reply = match &methods {
-                    Methods::All => server.dispatch(method, args),
-                    Methods::WithoutCertificate => server.dispatch_without_certificate(method, args),
+                    Methods::All => caller.dispatch(server, method, &args),
+                    Methods::WithoutCertificate => server.dispatch_without_certificate(method, Args::Msgpack(&args)),
                 };
                 reply.await.map(Reply::into_bytes)
             };
