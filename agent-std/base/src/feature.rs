@@ -8,6 +8,7 @@ use crate::peer::{Peer, Version};
 const V0_2: Version = Version(0, 2, 0);
 const V0_3: Version = Version(0, 3, 0);
 const V0_4: Version = Version(0, 4, 0);
+const V0_5: Version = Version(0, 5, 0);
 
 /// Something that older agents lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +66,8 @@ impl Feature {
     pub const WHOLE_GAPS: Self = Feature::since("whole gaps in the history", V0_4);
     /// The leader checks watched hosts, and all servers hide the secrets of those checks.
     pub const WATCHED_HOSTS: Self = Feature::since("watched hosts", V0_4);
+    /// A server sends a test alert for another one, and says whether it has the same receiver.
+    pub const ALERT_CALLS: Self = Feature::since("tests and comparisons of receivers", V0_5);
 
     /// All of the following together.
     pub const NEWER_CONSUL: Self =

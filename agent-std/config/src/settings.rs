@@ -136,6 +136,8 @@ pub struct Settings {
     pub mqtt: Option<Broker>,
     /// Where this server sends alerts (`lictor.notify`).
     pub notify: Option<Notify>,
+    /// Whether `lictor setup` has written the config files. Only the reader of those files can set it.
+    pub is_of_setup: bool,
     /// Warnings to show at start.
     pub warnings: Vec<String>,
     /// Which settings were given.
@@ -297,6 +299,7 @@ impl Settings {
             devices,
             mqtt,
             notify,
+            is_of_setup: false,
             warnings,
             given: GivenSettings::of(&all.0),
             keys,

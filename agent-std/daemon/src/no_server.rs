@@ -52,6 +52,10 @@ impl Running {
         match *self {}
     }
 
+    pub async fn test_alerts(self: Arc<Self>) -> Result<Vec<String>, String> {
+        match *self {}
+    }
+
     pub fn has_watched_host(&self, _: &str) -> bool {
         match *self {}
     }

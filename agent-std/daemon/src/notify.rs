@@ -2,9 +2,17 @@
 
 mod deliver;
 mod heartbeat;
+mod last_alert;
+pub(crate) mod other_servers;
 mod shown;
 
-use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::{Arc, OnceLock},
+    task::Poll,
+    time::Duration,
+};
 
 use agent_base::{
     clock::{self, Clock, Now},
@@ -22,12 +30,14 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub(crate) use self::{deliver::test, shown::alerts};
+pub(crate) use self::{deliver::test, last_alert::LastAlert, shown::alerts};
 use crate::{
     announcer::Announcer,
+    disk_probe::DiskState,
     driver::{AgentKind, Handle},
     members::Members,
     missing_leader,
+    server::Storage,
 };
 
 /// Time between two looks at the symptoms.
@@ -46,10 +56,26 @@ pub(crate) struct Parts {
     pub members: Members,
     pub handle: Handle<AgentKind>,
     pub security: Security,
+    pub storage: watch::Receiver<Storage>,
+    /// The settings of the last reload. It is set by [`run`].
+    pub reloaded: Arc<OnceLock<watch::Receiver<Arc<Settings>>>>,
+}
+
+impl Parts {
+    /// Returns the settings that apply now.
+    fn settings(&self) -> Arc<Settings> {
+        self.reloaded.get().map_or_else(|| self.config.clone(), |settings| settings.borrow().clone())
+    }
+
+    /// Whether this is the only server, and its disk is stalled. The alerts of the cluster can then not be stored.
+    fn is_stalled_alone(&self) -> bool {
+        self.storage.borrow().disk == DiskState::Stalled && self.raft.servers().voters() == 1
+    }
 }
 
 /// Sends alerts and heartbeats while `settings` ask for them. It never ends by itself.
 pub(crate) async fn run(parts: Parts, settings: watch::Receiver<Arc<Settings>>) {
+    parts.reloaded.get_or_init(|| settings.clone());
     let is_failing = watch::Sender::new(false);
     let heartbeat = heartbeat::run(&parts, settings.clone(), is_failing.subscribe());
     let clock = clock::system();
@@ -75,7 +101,7 @@ impl<'a> Notifier<'a> {
     fn new(parts: Parts, clock: Clock<'a>) -> Self {
         Notifier {
             cluster: ClusterAlerts::new(parts.server.clone()),
-            own: OwnAlerts::open(parts.server.clone(), parts.config.data_dir.as_deref()),
+            own: OwnAlerts::open(Some(parts.server.clone()), parts.config.data_dir.as_deref()),
             parts,
             clock,
             receiver: None,
@@ -137,7 +163,9 @@ impl<'a> Notifier<'a> {
                 outbox.start_over(now);
             }
         }
-        GivingWay::new(Box::pin(self.cluster.follow(notify.format, notify.after, self.clock))).await;
+        if !self.parts.is_stalled_alone() {
+            GivingWay::new(Box::pin(self.cluster.follow(notify.format, notify.after, self.clock))).await;
+        }
     }
 
     /// Follows what no leader can report.
@@ -150,6 +178,7 @@ impl<'a> Notifier<'a> {
         };
         let mut outage = String::new();
         let found = match &status.leader {
+            _ if self.parts.is_stalled_alone() => vec![Finding::stalled_disk(&config.node_name)],
             None => {
                 let (mut finding, servers) = (Finding::no_leader(), missing_leader::found(config, raft, members));
                 finding.text = format!("{}. Seen by {}: {servers}", finding.text, config.node_name);
@@ -182,7 +211,8 @@ impl<'a> Notifier<'a> {
         let now = self.now();
         let own = self.own.next(&style, now);
         let is_own = own.is_some();
-        let message = if is_own { own } else { self.cluster.next(&style, self.clock).await };
+        let message =
+            if is_own || self.parts.is_stalled_alone() { own } else { self.cluster.next(&style, self.clock).await };
         let Some(message) = message else { return };
         self.sent = Some((style.clone(), (!message.is_repeat).then(|| message.id())));
         let (receiver, security) = (receiver.clone(), self.parts.security.clone());

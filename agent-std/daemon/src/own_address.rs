@@ -64,11 +64,7 @@ pub(super) async fn wait(config: &Settings, signals: &mut Signals) -> Result<(),
 /// Returns a task that announces a missing address for as long as that lasts.
 pub(super) fn announce(config: &Settings, handle: &Handle<AgentKind>) -> impl Future<Output = ()> + use<> {
     let announcer = Announcer::new(handle);
-    let mut addresses = listened_at(config);
-    // Behind NAT, the machine never has the advertised address.
-    if !bind::is_missing(config.advertise_addr) {
-        addresses.insert(config.advertise_addr);
-    }
+    let addresses = of_server(config);
     async move {
         let mut before = None;
         loop {
@@ -83,6 +79,29 @@ pub(super) fn announce(config: &Settings, handle: &Handle<AgentKind>) -> impl Fu
             sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// Returns a function that says whether the server lacks an address, and the machine has not got another one instead. A
+/// failed check then says nothing about its host.
+pub(super) fn is_offline(config: &Settings) -> impl Fn() -> bool + Send + Sync + use<> {
+    let addresses = of_server(config);
+    move || first_missing(&addresses).is_some() && !has_network()
+}
+
+/// Whether the interface of the default route has an address. The bridges of containers do not count.
+fn has_network() -> bool {
+    let Some(interface) = os::default_route() else { return false };
+    os::network_addresses().is_ok_and(|all| all.iter().any(|address| address.name == interface))
+}
+
+/// Returns the addresses that a running server needs.
+fn of_server(config: &Settings) -> BTreeSet<IpAddr> {
+    let mut addresses = listened_at(config);
+    // Behind NAT, the machine never has the advertised address.
+    if !bind::is_missing(config.advertise_addr) {
+        addresses.insert(config.advertise_addr);
+    }
+    addresses
 }
 
 fn first_missing(addresses: &BTreeSet<IpAddr>) -> Option<IpAddr> {

@@ -6,6 +6,7 @@ mod forgotten;
 mod former_node_id;
 mod raft_servers;
 mod roll_call;
+mod storage;
 mod unreported;
 
 use std::{
@@ -46,6 +47,7 @@ use tokio::{
 };
 
 use self::raft_servers::{follow_pool, rejoin_after_data_loss};
+pub(crate) use self::storage::Storage;
 use super::{
     keyring,
     members::{self, Members, Proofs, rpc_address},
@@ -55,6 +57,7 @@ use super::{
 };
 use crate::{
     checks::trial,
+    disk_probe::DiskState,
     driver::{AgentKind, Handle, Stopped},
     notify, provider_document,
 };
@@ -161,6 +164,10 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     if let Some(data_dir) = &config.data_dir {
         recovery::carry_out(&data_dir.join("raft"), &own, &disk)?;
     }
+    let has_lost_data = match &config.data_dir {
+        Some(data_dir) if may_begin && begins_alone(&config) => storage::detect_loss(&config, data_dir, &disk),
+        _ => false,
+    };
     let store = Arc::new(Store::default());
     let known = members.clone();
     let mut settings = raft::Config::new(own.clone(), u32::from(config.raft_multiplier), seed);
@@ -179,6 +186,10 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     )?;
     let (mut tasks, servers, (news_out, news)) = (JoinSet::new(), servers_out.subscribe(), mpsc::channel(NEWS));
     tasks.spawn(crate::own_address::announce(&config, &handle));
+    let (storage_out, storage) = watch::channel(Storage { disk: DiskState::Works, has_lost_data });
+    if let Some(data_dir) = config.data_dir.clone() {
+        tasks.spawn(storage::run(data_dir, raft.clone(), store.clone(), storage_out));
+    }
     let names = (config.node_name.clone(), config.datacenter.clone());
     let proofs = Proofs::new(config.node_name.clone(), config.datacenter.clone(), raft.clone(), pool.clone());
     tasks.spawn(members::follow(handle.clone(), members.clone(), names, servers_out, Some((proofs, news_out))));
@@ -194,7 +205,8 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     };
     let list = members.clone();
     let all: leader::Members = Arc::new(move || list.records());
-    let findings = findings::gatherer(config.clone(), raft.clone(), store.clone(), members.clone());
+    let (receivers_out, of_receivers) = watch::channel(Vec::new());
+    let findings = findings::gatherer(config.clone(), raft.clone(), store.clone(), members.clone(), of_receivers);
     let is_leaving = Arc::<AtomicBool>::default();
     let server = Server::new(ServerConfig {
         findings,
@@ -269,7 +281,10 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         members: members.clone(),
         handle: handle.clone(),
         security: security.clone(),
+        storage: storage.clone(),
+        reloaded: Arc::default(),
     };
+    tasks.spawn(notify::other_servers::compare(alerts.clone(), receivers_out));
     if server.acls().is_some() {
         tasks.spawn(leader::acl::run(server.clone()));
         tasks.spawn(agent_server::primary_tokens::renew(server.clone()));
@@ -277,13 +292,14 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     if config.tls.auto_encrypt.allow_tls || config.mesh.enabled {
         tasks.spawn(leader::authority::run(server.clone()));
     }
-    tasks.spawn(agent_server::listener::serve(tcp, server.clone(), config.rpc_limits, security));
+    let methods = notify::other_servers::methods(alerts.clone());
+    tasks.spawn(agent_server::listener::serve_with(methods, tcp, server.clone(), config.rpc_limits, security));
     if let Some(port) = board_port {
         tasks.spawn(agent_server::board_port::serve(port, server.clone(), agent_base::os::descriptor_limit()));
     }
     // Also without the channel: the catalog may have remote boards from other servers, or from a snapshot.
     tasks.spawn(agent_server::remote::run(server.clone()));
-    tasks.spawn(agent_server::watched::run(server.clone()));
+    tasks.spawn(agent_server::watched::run(server.clone(), Arc::new(crate::own_address::is_offline(&config))));
     let disk = raft.clone();
     let data_dir = config.data_dir.clone();
     tasks.spawn(agent_monitor::history::run(server.clone(), data_dir, move || disk.is_disk_full()));
@@ -294,13 +310,20 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(rejoin_after_data_loss(own.clone(), token.subscribe(), raft.clone(), members.clone(), server.clone()));
     tasks.spawn(forgotten::join(config.clone(), raft.clone(), handle.clone()));
     tasks.spawn(roll_call::run(raft.clone(), handle.clone()));
-    tasks.spawn(findings::announce(server.clone(), raft.clone(), members.clone(), handle.clone()));
+    tasks.spawn(findings::announce(server.clone(), raft.clone(), members.clone(), handle.clone(), storage));
     let pools = (handle.clone(), wan);
     let own = (own, token.subscribe());
     tasks.spawn(follow_pool(config.clone(), own, may_begin, raft.clone(), members, pools, server.clone(), servers));
     tasks.spawn(announce_restores(config.node_name.clone(), handle.clone(), server.clone()));
     tasks.spawn(announce_leader(raft.clone(), handle, server.clone()));
     Ok(Running { server, raft, own_id: node_id.to_owned(), address, token, is_leaving, flaps, alerts, _tasks: tasks })
+}
+
+/// Sends an alert if a single server does not start because its data is damaged.
+pub(crate) async fn report_damage(config: &Settings, error: &ServerError) {
+    if begins_alone(config) && matches!(error, ServerError::Raft(error) if error.is_damage()) {
+        notify::LastAlert::new(config, agent_health::Finding::damaged_data(&config.node_name)).send_once().await;
+    }
 }
 
 /// Returns the function that accesses the gossip keys of both pools.
@@ -340,7 +363,7 @@ fn directory(config: &Settings, own: &raft::Server) -> Result<(Arc<dyn Disk>, bo
 }
 
 /// Returns whether the server is configured to be a cluster by itself.
-fn begins_alone(config: &Settings) -> bool {
+pub(crate) fn begins_alone(config: &Settings) -> bool {
     config.bootstrap || config.dev || config.bootstrap_expect == 1
 }
 
@@ -379,6 +402,11 @@ impl Running {
     /// Returns what the web UI shows of alerts.
     pub fn alerts(&self, settings: &Settings) -> agent_api::http::local::Alerts {
         notify::alerts(settings, &self.server.store().state())
+    }
+
+    /// Makes the leader send a test alert. See [`notify::other_servers::test_through_leader`].
+    pub async fn test_alerts(self: Arc<Self>) -> Result<Vec<String>, String> {
+        notify::other_servers::test_through_leader(&self.alerts).await
     }
 
     /// Whether this server's catalog has a watched host with this ID.
@@ -462,16 +490,15 @@ impl Running {
         }
     }
 
-    /// Waits until raft cannot continue, e.g. after a failed fsync.
+    /// Waits until raft cannot continue, e.g. after a failed fsync, or until its next write would fail.
     pub async fn failed(&self) -> String {
-        let mut failure = self.raft.failure();
-        loop {
-            if let Some(error) = failure.borrow_and_update().clone() {
-                return error.to_string();
+        let (mut failure, mut storage) = (self.raft.failure(), self.alerts.storage.clone());
+        tokio::select! {
+            Ok(error) = failure.wait_for(Option::is_some) => error.iter().map(ToString::to_string).collect(),
+            Ok(_) = storage.wait_for(|storage| storage.disk == DiskState::Unwritable) => {
+                "the disk of data_dir is read-only or broken".to_owned()
             }
-            if failure.changed().await.is_err() {
-                return std::future::pending().await;
-            }
+            else => std::future::pending().await,
         }
     }
 

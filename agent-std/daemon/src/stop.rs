@@ -20,6 +20,15 @@ const LAST_ANSWERS_TIME: Duration = Duration::from_millis(100);
 /// A server stops waiting for its removal this long before its leave would count as failed.
 const LEAVE_RESERVE: Duration = Duration::from_millis(500);
 
+/// Why the agent has stopped.
+#[derive(Debug)]
+pub(super) enum Ended {
+    /// The process exits with this code.
+    Exit(u8),
+    /// A server cannot use its disk. These are the settings of its last reload.
+    StorageFailed(Arc<Settings>),
+}
+
 /// The parts of the agent that can end it, or that have something to do before it ends.
 pub(super) struct StopParts<'a> {
     pub config: &'a Settings,
@@ -31,7 +40,7 @@ pub(super) struct StopParts<'a> {
 }
 
 impl StopParts<'_> {
-    /// Waits for a reason to stop, stops, and returns the exit code. `given_up` receives the reason when no seed could
+    /// Waits for a reason to stop, stops, and returns that reason. `given_up` receives the reason when no seed could
     /// be joined. `joining` can take long if addresses are behind a firewall, so signals are handled in the meantime.
     ///
     /// # Errors
@@ -41,7 +50,7 @@ impl StopParts<'_> {
         signals: &mut Signals,
         given_up: &mut mpsc::Receiver<&'static str>,
         joining: impl Future<Output = Result<(), StartError>>,
-    ) -> Result<u8, StartError> {
+    ) -> Result<Ended, StartError> {
         let failed = async {
             match self.running {
                 Some(running) => running.failed().await,
@@ -65,20 +74,20 @@ impl StopParts<'_> {
                 () = self.local.told_to_leave() => SignalAction::Leave,
                 Some(why) = given_up.recv() => {
                     log::error!("Retry join failed: error=\"agent: {why}\"");
-                    return Ok(1);
+                    return Ok(Ended::Exit(1));
                 }
                 why = &mut failed => {
                     log::error!("{why}; this server stops, so that it never acknowledges what is not on disk");
-                    return Ok(1);
+                    return Ok(Ended::StorageFailed(self.local.settings().borrow().clone()));
                 }
             };
             match wish {
                 SignalAction::Reload => self.reload().await,
                 SignalAction::Stop => {
                     log::info!("Graceful shutdown disabled. Exiting");
-                    return Ok(systemd::code_after_signal());
+                    return Ok(Ended::Exit(systemd::code_after_signal()));
                 }
-                SignalAction::Leave => return Ok(self.leave(signals).await),
+                SignalAction::Leave => return Ok(Ended::Exit(self.leave(signals).await)),
             }
         }
     }

@@ -14,7 +14,7 @@ fn config(settings: &Value) -> Settings {
     Settings::resolve(Loaded::from_json(value).unwrap(), true).unwrap()
 }
 
-async fn start(settings: &Value) -> Result<u8, StartError> {
+async fn start(settings: &Value) -> Result<Ended, StartError> {
     serve(Arc::new(config(settings)), Arc::new(|| Err("not read".to_owned().into())), Product::Consul).await
 }
 

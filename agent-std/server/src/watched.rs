@@ -30,7 +30,7 @@ use agent_base::{
     watched::{self, Trial, UncheckedReply},
 };
 use agent_config::definition::Check;
-use agent_health::Finding;
+use agent_health::{Finding, ProblemKind};
 use agent_rpc::Rpc;
 use agent_store::state::{NodeEntry, NodeKey};
 use tokio::{
@@ -60,6 +60,8 @@ const MAX_TRIALS: usize = 64;
 pub type Probe = Arc<dyn Fn() -> BoxFuture<'static, Trial> + Send + Sync>;
 /// Returns the probe for an HTTP or TCP check.
 pub type Probes = Arc<dyn Fn(&Check) -> Probe + Send + Sync>;
+/// Says whether this server certainly has no network.
+pub type IsOffline = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// What a server has for watched hosts besides the catalog.
 pub(crate) struct WatchedHosts {
@@ -91,7 +93,7 @@ pub fn is_watched(entry: &NodeEntry) -> bool {
 }
 
 /// Runs for ever, and checks the hosts while this server leads.
-pub async fn run(server: Server) {
+pub async fn run(server: Server, is_offline: IsOffline) {
     let mut checkers = JoinSet::new();
     server.shared.hosts().begin(server.consensus().view().last_index);
     loop {
@@ -101,7 +103,8 @@ pub async fn run(server: Server) {
             server.shared.hosts().stop_checkers();
             follow_leader(&server).await;
         } else if has_hosts && server.consensus().lease_read().await.is_ok() {
-            server.shared.hosts().start_checkers(|job| checkers.spawn(checker::run(server.clone(), job)));
+            let spawn = |job| checkers.spawn(checker::run(server.clone(), job, Arc::clone(&is_offline)));
+            server.shared.hosts().start_checkers(spawn);
         }
         while checkers.try_join_next().is_some() {}
         tokio::select! {
@@ -134,6 +137,11 @@ impl Server {
     pub fn unconfirmed_failures(&self) -> BTreeSet<NodeKey> {
         self.shared.hosts().unconfirmed_failures()
     }
+
+    /// On the leader, whether a finding only says that a host has just become unchecked, as all hosts do at each start.
+    pub fn is_briefly_unchecked(&self, finding: &Finding) -> bool {
+        finding.kind == ProblemKind::Unchecked && !lock(&self.shared.watched.hosts).stays_unchecked(&finding.node)
+    }
 }
 
 impl Shared {
@@ -144,12 +152,28 @@ impl Shared {
         hosts
     }
 
-    /// Returns a finding for each host that looks healthy without a current result.
+    /// Returns a finding for each host that looks healthy without a current result, and one more if that lasts.
     pub(crate) fn unchecked_hosts(&self) -> Vec<Finding> {
         if self.hosts().count() == 0 {
             return Vec::new();
         }
-        if self.has_checking_leader() { self.hosts().findings() } else { self.hosts().findings_without_leader() }
+        if !self.has_checking_leader() {
+            return self.hosts().findings_without_leader();
+        }
+        let hosts = self.hosts();
+        let mut found = hosts.findings();
+        let lasts = found.iter().any(|it| it.kind == ProblemKind::Unchecked && hosts.stays_unchecked(&it.node));
+        drop(hosts);
+        if lasts && self.view().is_leader && !self.has_cause_of_unchecked_hosts() {
+            found.push(Finding::not_watching());
+        }
+        found
+    }
+
+    /// Whether a server has a problem that keeps hosts unchecked, and sends its own alert.
+    fn has_cause_of_unchecked_hosts(&self) -> bool {
+        const CAUSES: [ProblemKind; 3] = [ProblemKind::Address, ProblemKind::Disk, ProblemKind::DiskFailure];
+        (self.config.findings)().iter().any(|finding| CAUSES.contains(&finding.kind))
     }
 
     /// Whether there is a leader, and gossip does not say that it is too old to check hosts.

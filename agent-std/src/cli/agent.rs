@@ -15,6 +15,7 @@ use super::{
     CommandKind, Spec,
     context::{Context, Failure, Outcome},
     flags,
+    own_server::server::SOCKET_FILE,
 };
 use crate::cli::agent_flags;
 
@@ -40,7 +41,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     context.say(&format!("==> Starting {} agent...", context.product.name()));
     // Warnings go to the log, wherever that is written. The standard error of a service is seldom read.
-    logging::open(&config.logging, config.log_level, config.log_json, context.product).map_err(complain)?;
+    let open_log = |settings: &_| logging::open(settings, config.log_level, config.log_json, context.product);
+    if let Err(why) = open_log(&config.logging) {
+        // A server must get far enough to report its disk, which may also have the log.
+        if !config.data_dir.as_deref().is_some_and(agent_daemon::is_unwritable) {
+            return Err(complain(why).into());
+        }
+        open_log(&logging::Settings::default()).map_err(complain)?;
+        warnings.push(format!("{why}. Until a restart, the log only goes to standard output"));
+    }
     for warning in warnings.iter().chain(&config.warnings) {
         log::warn!(target: "agent", "{warning}");
     }
@@ -62,7 +71,8 @@ fn reader(matches: &ArgMatches) -> Result<agent_daemon::SettingsReader, String> 
         let mut file = None;
         let mut written = load::read_noting_file(&sources, &mut file).map_err(|text| InvalidConfig { text, file })?;
         let warnings = std::mem::take(&mut written.warnings);
-        let config = Settings::resolve(written, dev)?;
+        let mut config = Settings::resolve(written, dev)?;
+        config.is_of_setup = sources.paths.iter().any(|path| path.join(SOCKET_FILE).exists());
         // `validate` does not check the length of the key, but the start does (config.md §5).
         if let Some(key) = &config.encrypt {
             key.key()?;

@@ -266,6 +266,10 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn test_alerts(&self) -> BoxFuture<'_, Result<Vec<String>, LocalError>> {
         Box::pin(std::future::ready(Err(LocalError::Failed("this agent sends no alerts".to_owned()))))
     }
+    /// Like [`LocalAgent::test_alerts`], but the leader sends the message. If it cannot be asked, the first line says why.
+    fn test_alerts_of_leader(&self) -> BoxFuture<'_, Result<Vec<String>, LocalError>> {
+        self.test_alerts()
+    }
     /// Returns where alerts go, and the open ones. `None` on a client.
     fn alerts(&self) -> Option<Alerts> {
         None

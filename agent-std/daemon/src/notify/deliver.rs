@@ -18,6 +18,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{HeaderMap, Method, Request, Response, body::Incoming, header};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::other_servers::TestReport;
 use crate::{
     child,
     http_client::{address_of, talk},
@@ -228,9 +229,19 @@ async fn send_test(
 /// # Errors
 /// The same lines, if one of them is a failure, or why this agent sends nothing.
 pub(crate) async fn test(settings: &Settings, security: &Security) -> Result<Vec<String>, String> {
+    report(settings, security).await.into_result()
+}
+
+/// Like [`test`], in the form for another server.
+pub(super) async fn report(settings: &Settings, security: &Security) -> TestReport {
     let node = &settings.node_name;
     let Some(notify) = &settings.notify else {
-        return Err(format!("{node} has no block lictor {{ notify {{ … }} }}. Add it, and run `lictor reload`"));
+        let why = if settings.is_of_setup {
+            format!("{node} has no receiver for alerts. Set one with `sudo lictor notify setup`")
+        } else {
+            format!("{node} has no block lictor {{ notify {{ … }} }}. Add it, and run `lictor reload`")
+        };
+        return TestReport { lines: vec![why], has_failed: true };
     };
     let mut results = Vec::new();
     if let Some(receiver) = &notify.receiver {
@@ -256,7 +267,7 @@ pub(crate) async fn test(settings: &Settings, security: &Security) -> Result<Vec
     }
     let has_failed = results.iter().any(Result::is_err);
     let lines: Vec<String> = results.into_iter().map(|result| result.unwrap_or_else(|why| why)).collect();
-    if has_failed { Err(lines.join("\n")) } else { Ok(lines) }
+    TestReport { lines, has_failed }
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! The leader calls `heartbeat_url` every minute, so that a service outside notices a site that has gone dark. It stops
-//! while alerts cannot be delivered, because nothing else could report that.
+//! while alerts cannot be delivered, because nothing else could report that, and while its disk is stalled or its data is lost.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::{LOG, Parts, deliver, is_confirmed};
-use crate::announcer::Announcer;
+use crate::{announcer::Announcer, disk_probe::DiskState, server::Storage};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Time until a call that has failed is repeated.
@@ -25,10 +25,12 @@ pub(super) async fn run(
 ) {
     let announcer = Announcer::new(&parts.handle);
     let (consensus, mut failures, mut cause) = (parts.server.consensus(), 0_u32, None);
+    let mut storage = parts.storage.clone();
     loop {
         let (view, mut next) = (consensus.view(), Instant::now() + INTERVAL);
         let webhook = settings.borrow_and_update().notify.as_ref().and_then(|notify| notify.heartbeat.clone());
-        let is_stopped = *is_failing.borrow_and_update();
+        let Storage { disk, has_lost_data } = *storage.borrow_and_update();
+        let is_stopped = *is_failing.borrow_and_update() || disk == DiskState::Stalled || has_lost_data;
         match webhook.filter(|_| view.is_leader && !is_stopped) {
             None => failures = 0,
             // A leader that has lost its majority may not know that yet.
@@ -49,6 +51,7 @@ pub(super) async fn run(
             () = sleep_until(next) => {}
             () = consensus.leadership_change(&view) => {}
             Ok(()) = is_failing.changed() => {}
+            Ok(()) = storage.changed() => {}
             changed = settings.changed() => if changed.is_err() { return },
         }
     }

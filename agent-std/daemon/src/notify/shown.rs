@@ -19,13 +19,18 @@ pub(crate) fn alerts(settings: &Settings, state: &State) -> Alerts {
     alerts.receiver = notify.receiver.as_ref().map(receiver);
     alerts.heartbeat = notify.heartbeat.as_ref().map(host);
     alerts.after_millis = u64::try_from(notify.after.as_millis()).unwrap_or(u64::MAX);
-    alerts.format = match notify.format {
+    alerts.format = format_name(notify.format);
+    alerts
+}
+
+/// Returns the value of the setting `format`.
+pub(super) fn format_name(format: AlertFormat) -> &'static str {
+    match format {
         AlertFormat::Json => "json",
         AlertFormat::Text => "text",
         AlertFormat::Slack => "slack",
         AlertFormat::Alertmanager => "alertmanager",
-    };
-    alerts
+    }
 }
 
 fn open(record: Record) -> Vec<OpenAlert> {

@@ -12,10 +12,12 @@ use agent_server::{
     server::{Findings, Server},
 };
 use agent_store::{raft::Raft, state::Store};
-use tokio::time::sleep;
+use tokio::{sync::watch, time::sleep};
 
+use super::Storage;
 use crate::{
     announcer::Announcer,
+    disk_probe::DiskState,
     driver::{AgentKind, Handle},
     members::Members,
 };
@@ -26,8 +28,14 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const LOOKS_WITHOUT_LEADER: u32 = 15;
 
 /// Returns the function that gathers the findings of all members, and those of the cluster as a whole.
-/// [`Server::findings`] adds those of the store.
-pub(super) fn gatherer(config: Arc<Settings>, raft: Raft, store: Arc<Store>, members: Members) -> Findings {
+/// [`Server::findings`] adds those of the store. `of_receivers` has those of the servers whose receivers differ.
+pub(super) fn gatherer(
+    config: Arc<Settings>,
+    raft: Raft,
+    store: Arc<Store>,
+    members: Members,
+    of_receivers: watch::Receiver<Vec<Finding>>,
+) -> Findings {
     Arc::new(move || {
         let servers = raft.servers();
         members.set_voters(&servers);
@@ -37,7 +45,15 @@ pub(super) fn gatherer(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
             found.retain(|finding| finding.kind != ProblemKind::Servers);
             found.push(Finding::no_leader());
         }
-        found.extend(of_servers(&config, servers.voters(), &members));
+        if found.iter().any(|finding| finding.kind == ProblemKind::LostData) {
+            // That explains why the tokens of agents are unknown, and `acl enable` is not the remedy.
+            found.retain(|finding| finding.kind != ProblemKind::Registration);
+        }
+        // A single server may lead before the table has its first member.
+        if members.get(&config.node_name).is_some() {
+            found.extend(of_servers(&config, servers.voters(), &members));
+        }
+        found.extend(of_receivers.borrow().iter().cloned());
         let state = store.state();
         // Gossip says nothing about a remote board, even if it has been a member.
         found.retain(|finding| !agent_server::remote::is_remote(&state, &finding.node));
@@ -77,20 +93,31 @@ fn of_servers(config: &Settings, in_raft: usize, members: &Members) -> Vec<Findi
     found
 }
 
-/// Announces a full disk, a lost leader, a closed board port and a wrong clock for as long as they last. In gossip, such a
-/// server looks healthy. It also keeps the voters in `members` up to date.
-pub(super) async fn announce(server: Server, raft: Raft, members: Members, handle: Handle<AgentKind>) {
+/// Announces a full or stalled disk, lost data, a lost leader, a closed board port and a wrong clock for as long as they last.
+/// In gossip, such a server looks healthy. It also keeps the voters in `members` up to date.
+pub(super) async fn announce(
+    server: Server,
+    raft: Raft,
+    members: Members,
+    handle: Handle<AgentKind>,
+    storage: watch::Receiver<Storage>,
+) {
     let announcer = Announcer::new(&handle);
     let mut looks: u32 = 0;
     loop {
         members.set_voters(&raft.servers());
         looks = if raft.status().leader.is_none() { looks.saturating_add(1) } else { 0 };
-        let disk = raft.is_disk_full().then_some(Announced::DiskFull);
+        let Storage { disk, has_lost_data } = *storage.borrow();
+        let disk = match disk {
+            DiskState::Stalled => Some(Announced::DiskStalled),
+            _ => raft.is_disk_full().then_some(Announced::DiskFull),
+        };
+        let data = has_lost_data.then_some(Announced::DataLost);
         let leader = (looks >= LOOKS_WITHOUT_LEADER).then_some(Announced::NoLeader);
         let port = board_port::has_failed(&server).then_some(Announced::BoardPortClosed);
         // The clocks of other servers are better evidence than this server's own past.
         let clock = server.clock_error().map(Announced::ClockOff).or_else(crate::latest_time::problem);
-        announcer.set([disk, leader.or(port), clock].into_iter().flatten()).await;
+        announcer.set([disk, data, leader.or(port), clock].into_iter().flatten()).await;
         sleep(LOOK_INTERVAL).await;
     }
 }

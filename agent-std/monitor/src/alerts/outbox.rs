@@ -10,6 +10,7 @@ use agent_base::{
     clock::{Elapsed, Now, UnixTime},
 };
 use agent_config::AlertFormat;
+use agent_health::ProblemKind;
 
 use super::{
     LOG,
@@ -133,6 +134,11 @@ impl Outbox {
         self.sending.is_none() && !self.may_have_arrived
     }
 
+    /// Whether the receiver has confirmed all beginnings and ends.
+    pub fn is_delivered(&self) -> bool {
+        self.backlog.is_empty()
+    }
+
     /// Whether it differs from what is stored. It must be stored before the next message is sent, so that the next leader
     /// ends every alert whose beginning may have arrived.
     pub fn is_changed(&self) -> bool {
@@ -223,7 +229,10 @@ impl Outbox {
             let changed = if alert.changed == now.unix { now.unix + Duration::from_millis(1) } else { now.unix };
             Alert { changed, ..alert.clone() }
         };
-        let open = self.tracker.open().filter(|alert| !alert.is_silenced);
+        // The restore is the remedy for lost data, so only the end of that alert follows.
+        let is_restored = self.restored.is_some_and(|index| index > 0);
+        let is_remedied = |alert: &Alert| is_restored && alert.kind == ProblemKind::LostData;
+        let open = self.tracker.open().filter(|alert| !alert.is_silenced && !is_remedied(alert));
         let open: BTreeMap<Key, &Alert> = open.map(|alert| (alert.key(), alert)).collect();
         let mut stale: BTreeMap<Key, Alert> = BTreeMap::new();
         for alert in listed {

@@ -9,12 +9,16 @@ use std::{
 
 use agent_base::{
     clock::{Elapsed, Now, UnixTime},
-    whole_file,
+    log_seldom, whole_file,
 };
 use agent_health::{Absence, Finding, Health, ProblemKind, Symptom};
 use agent_server::server::Server;
+use tokio::{
+    task::{JoinHandle, spawn_blocking},
+    time::timeout,
+};
 
-use super::{Alert, LOG, Message, Outbox, Record, Style};
+use super::{Alert, Message, Outbox, Record, Style};
 
 /// The file in `data_dir`.
 const FILE: &str = "alerts.json";
@@ -22,12 +26,19 @@ const FILE: &str = "alerts.json";
 const FILE_BYTES: usize = 8192;
 /// The longest time for which a server that has found a leader again waits for the history of its absence.
 const CATCH_UP: Duration = Duration::from_secs(10);
+/// The longest time for which messages wait for the file. The alert may be about the disk itself.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reports that there is no leader, or that the leader has no receiver.
+/// Reports that there is no leader, that the leader has no receiver, or that the disk of a single server has failed.
 pub struct OwnAlerts {
-    server: Server,
+    /// `None` if the server cannot run.
+    server: Option<Server>,
     outbox: Outbox,
     file: Option<PathBuf>,
+    /// The write of the file that is under way.
+    writing: Option<JoinHandle<io::Result<()>>>,
+    /// Whether the outbox has a change that is neither in the file nor in that write.
+    is_unwritten: bool,
     has_leader: bool,
     /// When this server last had no leader.
     leaderless_at: Elapsed,
@@ -35,12 +46,20 @@ pub struct OwnAlerts {
 
 impl OwnAlerts {
     /// Continues what is stored in `data_dir`.
-    pub fn open(server: Server, data_dir: Option<&Path>) -> Self {
+    pub fn open(server: Option<Server>, data_dir: Option<&Path>) -> Self {
         let file = data_dir.map(|folder| folder.join(FILE));
         let stored = file.as_ref().and_then(|file| std::fs::read(file).ok());
         let mut outbox = Outbox::new(Record::read(stored.as_deref(), FILE));
         outbox.set_changed(stored.is_none_or(|stored| stored.len() < FILE_BYTES));
-        OwnAlerts { server, outbox, file, has_leader: false, leaderless_at: Elapsed::ZERO }
+        OwnAlerts {
+            server,
+            outbox,
+            file,
+            writing: None,
+            is_unwritten: false,
+            has_leader: false,
+            leaderless_at: Elapsed::ZERO,
+        }
     }
 
     /// The outbox, which takes the results of deliveries.
@@ -60,26 +79,51 @@ impl OwnAlerts {
         self.outbox.tracker.observe(present, now.unix, |_| Absence::Recovered);
         self.outbox.advance(now, after);
         if let Some(since) = self.unsent_outage()
-            && unrecorded_time(&self.server, since).is_some_and(|time| time < after)
+            && self.unrecorded_time(since).is_some_and(|time| time < after)
         {
             // Only this server was cut off, and the leader has reported that.
             self.outbox = Outbox::new(Record::default());
             self.outbox.set_changed(true);
         }
-        if self.outbox.is_changed()
-            && let Some(file) = self.file.clone()
-        {
-            let bytes = self.outbox.record().encode(now.unix);
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || write(&file, bytes)).await {
-                log::warn!(target: LOG, "{FILE} cannot be written, so a restart may lose or repeat an alert: {error}");
-            }
-        }
+        self.store(now).await;
+    }
+
+    /// Writes the file with all confirmations, before the outbox is dropped.
+    pub async fn close(mut self, now: Now) {
+        let _ = timeout(WRITE_TIMEOUT, self.end_write()).await;
+        self.outbox.set_changed(true);
+        self.store(now).await;
+    }
+
+    /// Writes the file if it is out of date. A write that fails is repeated by the next call.
+    async fn store(&mut self, now: Now) {
+        self.is_unwritten |= self.outbox.is_changed();
         self.outbox.set_changed(false);
+        let Some(file) = self.file.clone() else { return };
+        if self.writing.as_ref().is_some_and(JoinHandle::is_finished) {
+            self.end_write().await;
+        }
+        if self.is_unwritten && self.writing.is_none() {
+            self.is_unwritten = false;
+            let bytes = self.outbox.record().encode(now.unix);
+            self.writing = Some(spawn_blocking(move || write(&file, bytes)));
+            let _ = timeout(WRITE_TIMEOUT, self.end_write()).await;
+        }
+    }
+
+    /// Waits for the write that is under way. It is cancel safe.
+    async fn end_write(&mut self) {
+        let Some(writing) = &mut self.writing else { return };
+        if let Ok(Err(error)) = writing.await {
+            log_seldom!(warn, "{FILE} cannot be written, so a restart may lose or repeat an alert: {error}");
+            self.is_unwritten = true;
+        }
+        self.writing = None;
     }
 
     /// Returns the message to send now.
     pub fn next(&mut self, style: &Style, now: Now) -> Option<Message> {
-        let is_undecided = self.unsent_outage().is_some_and(|since| unrecorded_time(&self.server, since).is_none());
+        let is_undecided = self.unsent_outage().is_some_and(|since| self.unrecorded_time(since).is_none());
         if is_undecided && now.elapsed < self.leaderless_at + CATCH_UP {
             return None;
         }
@@ -90,6 +134,16 @@ impl OwnAlerts {
     fn unsent_outage(&self) -> Option<UnixTime> {
         let outage = self.outbox.tracker.open().find(|alert| alert.kind == ProblemKind::NoLeader)?;
         (self.outbox.is_unsent() && self.has_leader).then_some(outage.since)
+    }
+
+    /// Returns for how long no leader has recorded since this Unix time. `None`: this server's history is not up to date yet.
+    fn unrecorded_time(&self, since: UnixTime) -> Option<Duration> {
+        let server = self.server.as_ref()?;
+        let state = server.store().state();
+        let timeline = state.history().timeline();
+        let lengths =
+            timeline.gaps().iter().map(|gap| timeline.shown(gap.end).since(timeline.shown(gap.start).max(since)));
+        (state.history().term() == server.consensus().view().term).then(|| lengths.sum())
     }
 }
 
@@ -105,12 +159,4 @@ fn write(path: &Path, mut json: Vec<u8>) -> io::Result<()> {
         }
         result => result,
     }
-}
-
-/// Returns for how long no leader has recorded since this Unix time. `None`: this server's history is not up to date yet.
-fn unrecorded_time(server: &Server, since: UnixTime) -> Option<Duration> {
-    let state = server.store().state();
-    let timeline = state.history().timeline();
-    let lengths = timeline.gaps().iter().map(|gap| timeline.shown(gap.end).since(timeline.shown(gap.start).max(since)));
-    (state.history().term() == server.consensus().view().term).then(|| lengths.sum())
 }

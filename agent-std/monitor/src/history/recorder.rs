@@ -11,6 +11,7 @@ use agent_base::{
     log_seldom, long_work,
     model::Recorded,
 };
+use agent_health::Finding;
 use agent_server::server::Server;
 use agent_store::state::{
     CatalogStep, Interest, Topic,
@@ -123,7 +124,7 @@ impl Recorder {
             Step { time, nodes }
         };
         let steps = steps.into_iter().map(dated).collect();
-        let updates = changes.follow(&state, steps, self.server.findings(now.unix), recorded.until);
+        let updates = changes.follow(&state, steps, self.findings(now.unix), recorded.until);
         let commands = commands(updates, state.history(), recorded);
         drop(state);
         self.write(commands, recorded).await?;
@@ -168,12 +169,19 @@ impl Recorder {
             return None;
         }
         let recorded = Recorded { term, restored, until: state.history().now(now.unix) };
-        let (changes, updates) = Changes::begin(&state, self.server.findings(now.unix), gap_start, recorded.until);
+        let (changes, updates) = Changes::begin(&state, self.findings(now.unix), gap_start, recorded.until);
         let commands = commands(updates, state.history(), recorded);
         drop(state);
         self.write(commands, recorded).await?;
         // The journal has followed the catalog meanwhile, however long the comparison took.
         Some(Stretch { changes, last: now, recorded, next_until: clock().elapsed + LONGEST_STEP })
+    }
+
+    /// Returns the findings to record. A host that waits for its first result after a start has no problem yet.
+    fn findings(&self, now: UnixTime) -> Vec<Finding> {
+        let mut found = self.server.findings(now);
+        found.retain(|finding| !self.server.is_briefly_unchecked(finding));
+        found
     }
 
     /// Writes the updates of one pass, which has `recorded` everything until its time.

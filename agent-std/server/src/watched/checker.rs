@@ -12,7 +12,7 @@ use agent_config::definition::{Check, SECOND_RUN};
 use agent_store::state::{NodeKey, command::Command};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Probe;
+use super::{IsOffline, Probe};
 use crate::server::Server;
 
 /// Minimum time between two writes that only change the output: the default of `check_update_interval`.
@@ -36,14 +36,15 @@ pub(super) struct Job {
 struct Checker {
     server: Server,
     job: Job,
+    is_offline: IsOffline,
     /// When this task has last written a result.
     written: Option<Instant>,
 }
 
 /// Runs until it is aborted.
-pub(super) async fn run(server: Server, job: Job) {
+pub(super) async fn run(server: Server, job: Job, is_offline: IsOffline) {
     let check = Check::of_watched_host(&job.definition);
-    let mut checker = Checker { server, job, written: None };
+    let mut checker = Checker { server, job, is_offline, written: None };
     match check {
         Ok(check) => checker.repeat(&check).await,
         // An archive or an older leader has stored this definition.
@@ -86,10 +87,16 @@ impl Checker {
         loop {
             let turn = self.server.shared.watched.runs.acquire().await;
             let began = Instant::now();
+            let was_offline = (self.is_offline)();
             let result = probe().await;
             drop(turn);
             let status = result.status.clone();
             if began.elapsed() > timeout + PAUSED {
+                continue;
+            }
+            if status == CRITICAL && (was_offline || (self.is_offline)()) {
+                lock(&self.server.shared.watched.hosts).outdate(&self.job.key);
+                sleep(interval.min(RETRY_INTERVAL)).await;
                 continue;
             }
             if status == CRITICAL && !is_repeated && !self.is_critical() && !self.has_network().await {
@@ -160,7 +167,11 @@ mod tests {
         atomic::{AtomicBool, Ordering},
     };
 
-    use agent_base::model::{Empty, PASSING};
+    use agent_base::{
+        clock::UnixTime,
+        model::{Empty, PASSING},
+    };
+    use agent_health::ProblemKind;
     use agent_rpc::{Rpc, authorizer::AllowAll};
     use serde_json::json;
 
@@ -168,6 +179,20 @@ mod tests {
     use crate::{fake_consensus, server::ServerConfig, watched::Probes};
 
     const INTERVAL: Duration = Duration::from_secs(300);
+
+    /// Returns a server with the store of `other`, which checks the passing host `nas` with `probe`.
+    async fn watch(other: &Server, probe: Probe) -> Server {
+        let probes: Probes = Arc::new(move |_| Arc::clone(&probe));
+        let server = Server::new(ServerConfig { probes, ..fake_consensus::beside(other, Arc::new(AllowAll)) });
+        let definition = json!({"TCP": "nas:1", "Interval": INTERVAL.as_nanos() as u64});
+        let host = json!({
+            "Node": "nas", "Address": "10.0.0.2", "NodeMeta": {"lictor-watch": "true"}, "Service": {"Service": "nas"},
+            "Check": {"CheckID": CHECK, "ServiceID": "nas", "Status": PASSING, "Definition": definition},
+        });
+        let _: Option<Empty> = Rpc::new(server.clone()).call("Catalog.Register", &host).await.unwrap();
+        tokio::spawn(crate::watched::run(server.clone(), Arc::new(|| false)));
+        server
+    }
 
     /// Lets one run of a passing check fail, and returns for how many seconds the host is critical. After that run, the
     /// leader needs `barrier_seconds` to reach its followers.
@@ -178,15 +203,8 @@ mod tests {
             let status = if next_fails.swap(false, Ordering::Relaxed) { CRITICAL } else { PASSING };
             Box::pin(std::future::ready(Trial { status: status.into(), output: status.into(), ..Trial::default() }))
         });
-        let probes: Probes = Arc::new(move |_| Arc::clone(&probe));
         let (server, consensus) = fake_consensus::server();
-        let server = Server::new(ServerConfig { probes, ..fake_consensus::beside(&server, Arc::new(AllowAll)) });
-        let host = json!({
-            "Node": "nas", "Address": "10.0.0.2", "NodeMeta": {"lictor-watch": "true"}, "Service": {"Service": "nas"},
-            "Check": {"CheckID": CHECK, "ServiceID": "nas", "Definition": {"TCP": "nas:1", "Interval": INTERVAL.as_nanos() as u64}},
-        });
-        let _: Option<Empty> = Rpc::new(server.clone()).call("Catalog.Register", &host).await.unwrap();
-        tokio::spawn(crate::watched::run(server.clone()));
+        let server = watch(&server, probe).await;
         sleep(2 * INTERVAL).await;
 
         consensus.barrier_seconds.store(barrier_seconds, Ordering::Relaxed);
@@ -210,5 +228,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_without_a_network_does_not_blame_the_host() {
         assert_eq!(critical_seconds(2).await, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_without_a_result_is_unknown_at_once_and_a_problem_of_the_cluster_if_that_lasts() {
+        let server = watch(&fake_consensus::server().0, Arc::new(|| Box::pin(std::future::pending()))).await;
+        let found = || {
+            let all = server.findings(UnixTime::now());
+            Vec::from_iter(all.iter().map(|finding| (finding.kind, server.is_briefly_unchecked(finding))))
+        };
+        sleep(Duration::from_secs(29)).await;
+        assert_eq!(found(), [(ProblemKind::Unchecked, true)]);
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(found(), [(ProblemKind::Unchecked, false), (ProblemKind::Watching, false)]);
     }
 }

@@ -8,6 +8,7 @@ use std::{
 
 use agent_base::{
     model::{CRITICAL, CheckDefinition, PASSING},
+    name_case::fold,
     watched::CHECK,
 };
 use agent_config::definition::first_run_step;
@@ -19,6 +20,8 @@ use super::{checker::Job, is_watched};
 
 /// A status stays current for this long after the next result is due. That is time for an election and the first runs.
 const GRACE: Duration = Duration::from_secs(30);
+/// A host that has been unchecked for less than this is only waiting for its first result, as after each start.
+const BRIEF: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(crate) struct Hosts {
@@ -34,6 +37,8 @@ struct Host {
     /// Whether its node lacks the check that servers run, or has the definition of another one.
     is_invalid: bool,
     current_until: Option<Instant>,
+    /// When its next result is or was overdue. Only the leader keeps it up to date.
+    overdue_at: Instant,
     checker: Option<Checker>,
 }
 
@@ -63,6 +68,7 @@ impl Hosts {
             let mut host = Host::new(entry);
             if let Some(former) = former.filter(|former| former.continues_as(&host)) {
                 host.current_until = former.current_until;
+                host.overdue_at = former.overdue_at;
                 host.checker = former.checker;
             } else if host.check().is_some_and(|check| self.has_new_trial(check)) {
                 host.current_until = Some(Instant::now() + GRACE);
@@ -85,6 +91,7 @@ impl Hosts {
         let step = first_run_step(idle.len());
         for ((key, host), nth) in idle.into_iter().zip(0..) {
             let definition = host.definition().cloned().unwrap_or_default();
+            host.overdue_at = Instant::now() + step * nth;
             host.checker = Some(Checker(spawn(Job { key: Arc::clone(key), definition, delay: step * nth })));
         }
     }
@@ -99,14 +106,16 @@ impl Hosts {
     /// Notes that the catalog has the latest result of a host. The next one is due after `wait`.
     pub(super) fn confirm(&mut self, key: &str, wait: Duration) {
         if let Some(host) = self.by_key.get_mut(key) {
-            host.current_until = Some(Instant::now() + wait + GRACE);
+            host.overdue_at = Instant::now() + wait + GRACE;
+            host.current_until = Some(host.overdue_at);
         }
     }
 
-    /// Notes that the latest result of a host could not be written.
+    /// Notes that the latest result of a host could not be written, or says nothing about it.
     pub(super) fn outdate(&mut self, key: &str) {
         if let Some(host) = self.by_key.get_mut(key) {
             host.current_until = None;
+            host.overdue_at = host.overdue_at.min(Instant::now());
         }
     }
 
@@ -141,6 +150,11 @@ impl Hosts {
         doubtful.filter_map(Host::finding).collect()
     }
 
+    /// Whether this leader has had no current result for the host with this name for at least [`BRIEF`].
+    pub(super) fn stays_unchecked(&self, name: &str) -> bool {
+        self.by_key.get(&*fold(name)).is_some_and(|host| host.overdue_at.elapsed() >= BRIEF)
+    }
+
     pub(super) fn findings_without_leader(&self) -> Vec<Finding> {
         self.by_key.values().filter_map(Host::finding).collect()
     }
@@ -149,7 +163,8 @@ impl Hosts {
 impl Host {
     fn new(entry: Arc<NodeEntry>) -> Self {
         let has_others = entry.checks.iter().any(|check| check.id() != CHECK && check.definition().is_some());
-        let mut host = Host { entry, is_invalid: has_others, current_until: None, checker: None };
+        let mut host =
+            Host { entry, is_invalid: has_others, current_until: None, overdue_at: Instant::now(), checker: None };
         host.is_invalid |= host.definition().is_none();
         host
     }
