@@ -188,6 +188,11 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
     }
 }
 
+/// Prevents the hint of [`after`] for a request whose failure the command explains itself.
+pub fn forget_failed_request(context: &Context<'_>) {
+    agent_base::sync::lock(&context.terminal.failed).take();
+}
+
 /// Returns the right that a refused request needs, in the words of ACL rules. Servers only say that some right is
 /// missing.
 fn missing_right(method: &Method, path: &str) -> Option<String> {

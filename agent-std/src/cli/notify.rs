@@ -31,9 +31,10 @@ pub(super) const TEST: Spec = Spec {
     path: "notify test",
     synopsis: "Sends a test alert, and shows why it failed",
     usage: "[options]",
-    about: "Makes a server send a test alert to its receiver and call heartbeat_url, with the settings of its last \
-            start or reload. Run it on each server, because any of them may become the leader. It also fails while \
-            a server cannot deliver real alerts. It needs the permission agent:write.\n\n\
+    about: "Makes the leader send a test alert to its receiver and call heartbeat_url, with the settings of its last \
+            start or reload. Run it on any server. Without a leader, that server sends the test, and says so. It warns of \
+            servers with another receiver, and fails while a server cannot deliver real alerts. It needs the permission \
+            agent:write.\n\n\
             $ {cmd} notify test",
     kind: CommandKind::Leaf { flags: flags::http, run },
     ours: true,
@@ -47,7 +48,7 @@ const POLLS: (u32, Duration) = (8, Duration::from_millis(250));
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let client = Client::connect(context, matches)?.with_timeout(TIMEOUT);
-    let lines = send_test(&client)?;
+    let lines = request_test(&client, &[("leader", "")])?;
     lines.iter().for_each(|line| context.say(line));
     let mut servers = deliveries(&client);
     for _ in 0..POLLS.0 {
@@ -75,9 +76,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if failing.is_empty() { Ok(()) } else { Err(failing.join("\n").into()) }
 }
 
-/// Makes the agent send a test message, and returns its report.
+/// Makes the agent itself send a test message, and returns its report.
 fn send_test(client: &Client) -> Result<Vec<String>, String> {
-    let answer = client.put("/v1/agent/notify/test", &[], "").map_err(|error| match error {
+    request_test(client, &[])
+}
+
+fn request_test(client: &Client, query: &[(&str, &str)]) -> Result<Vec<String>, String> {
+    let answer = client.put("/v1/agent/notify/test", query, "").map_err(|error| match error {
         ClientError::Status { status: 404, .. } => {
             "This agent does not support alerts: it is a Consul agent, or an older version of Lictor".to_owned()
         }

@@ -6,7 +6,7 @@ mod text;
 use std::{path::Path, time::Duration};
 
 use agent_base::{bind, feature::Feature, peer::Peer};
-use agent_health::{ExpectedServers, Leader, Overview, versions::Versions};
+use agent_health::{ExpectedServers, Finding, Leader, Overview, versions::Versions};
 use clap::ArgMatches;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -20,8 +20,11 @@ use super::{
     context::{Context, Failure, Outcome, none},
     flags,
     health::versions_of,
-    missing_servers,
-    own_server::{address, server::Server},
+    hints, missing_servers,
+    own_server::{
+        address,
+        server::{NAME, Server},
+    },
 };
 
 pub(super) const SPEC: Spec = Spec {
@@ -85,9 +88,15 @@ struct Answers {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let outcome = show(context, matches);
-    if let Some(server) = Server::of_user(context).filter(|_| !Server::is_bypassed(context, matches)) {
-        warn_of_own_server(context, &server);
-    }
+    let outcome = match own_server(context, matches) {
+        Some(server) if !server.answers() => outcome.map_err(|failure| explain_silence(context, &server, failure)),
+        Some(server) if !server.record.saves_files => {
+            let command = server.command(context);
+            context.complain(&format!("Warning: this server's backups are incomplete. Run `{command} setup` once"));
+            outcome
+        }
+        _ => outcome,
+    };
     match outcome {
         Err(Failure::Text(why) | Failure::Usage(why)) if flags::is_on(matches, "check") => {
             let (code, line) = check::unknown(&why);
@@ -98,16 +107,42 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
 }
 
-/// Says what the server of `setup` cannot say itself.
-fn warn_of_own_server(context: &mut Context<'_>, server: &Server) {
-    if !server.answers() {
-        if bind::is_missing(server.record.address) {
-            context.complain(&format!("{}\n", address::how_to_follow(context, server, "setup")));
-        }
-    } else if !server.record.saves_files {
-        let command = server.command(context);
-        context.complain(&format!("Warning: this server's backups are incomplete. Run `{command} setup` once"));
+/// Returns the server of `setup`, unless the command names another agent.
+fn own_server(context: &Context<'_>, matches: &ArgMatches) -> Option<Server> {
+    Server::of_user(context).filter(|_| !Server::is_bypassed(context, matches))
+}
+
+/// Adds to an error why the server of `setup` does not answer at its socket, and what to do.
+fn explain_silence(context: &Context<'_>, server: &Server, failure: Failure) -> Failure {
+    let Failure::Text(error) = failure else { return failure };
+    // The hint for terminals would repeat this.
+    hints::forget_failed_request(context);
+    if agent_daemon::is_unwritable(&server.data_dir()) {
+        return format!("Error reading the status: {}", Finding::unwritable_disk(NAME).text).into();
     }
+    let why = if bind::is_missing(server.record.address) {
+        address::how_to_follow(context, server, "setup")
+    } else {
+        format!(
+            "Your server is not running. `{} setup` starts it, or says why it does not start.",
+            server.command(context)
+        )
+    };
+    format!("{error}\n\n{why}").into()
+}
+
+/// Says so if no server has a receiver for alerts.
+fn note_missing_receiver(context: &mut Context<'_>, matches: &ArgMatches, client: &Client) {
+    let Ok(alerts) = client.get::<Value>("/v1/internal/ui/list/alerts", &[]) else { return };
+    let servers = alerts["Servers"].as_array().map_or(&[][..], Vec::as_slice);
+    if alerts["Hidden"] == true || servers.is_empty() || servers.iter().any(|server| server["HasReceiver"] == true) {
+        return;
+    }
+    let advice = match own_server(context, matches) {
+        Some(server) => format!("`{} notify setup` sets one", server.command(context)),
+        None => format!("`{} notify -help` says how to set one", context.product.command()),
+    };
+    context.complain(&format!("Note: no alerts are sent, because no receiver is set. {advice}."));
 }
 
 fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
@@ -163,6 +198,9 @@ fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.complain(&warning);
     }
     warn_of_end(context, &client);
+    if !wants_json && leader.leader {
+        note_missing_receiver(context, matches, &client);
+    }
     match if is_check { result.0 } else { u8::from(!leader.leader) } {
         0 => Ok(()),
         code => Err(Failure::Code(code)),
@@ -177,6 +215,8 @@ fn ask(client: &Client, site: Option<&str>) -> Result<Answers, String> {
         ClientError::Status { status: 403, .. } => {
             format!("Error reading the status: {error}. Pass a valid token. A new cluster has none before `acl enable`")
         }
+        // A server that waits for its disk says why.
+        ClientError::Status { status: 503, body } => format!("Error reading the status: {body}"),
         error => format!("Error reading the status: {error}"),
     };
     let leader: Value = client.get("/v1/internal/ui/list/leader", &[]).map_err(failed)?;
@@ -184,6 +224,13 @@ fn ask(client: &Client, site: Option<&str>) -> Result<Answers, String> {
     let expected: Option<ExpectedServers> = client.get(missing_servers::PATH, &[]).ok();
     // Before that, there is no catalog to show, and no token is valid.
     let has_begun = has_leader || expected.as_ref().is_none_or(|servers| servers.has_begun);
+    let has_lost_data = expected.as_ref().is_some_and(|servers| servers.has_lost_data);
+    let failed = |error: ClientError| match error {
+        ClientError::Status { status: 403, .. } if has_lost_data => {
+            format!("Error reading the status: {}", Finding::lost_data("").text)
+        }
+        error => failed(error),
+    };
     let catalog = has_begun.then(|| {
         let servers = client.get("/v1/internal/ui/list/servers", &[]).map_err(failed)?;
         // Without a leader, any server says what it knows. With one, a server that is cut off must not answer.
