@@ -1,0 +1,115 @@
+//! The disk of a single server turns read-only, or stalls.
+
+use std::{fs, os::unix::fs::symlink, path::PathBuf};
+
+use agent_tests::{cli::output, hosts, process::Process};
+use tempfile::TempDir;
+
+use super::*;
+
+/// An ext4 file system in a mount namespace of its own.
+struct Card {
+    holder: Process,
+    folder: TempDir,
+}
+
+impl Card {
+    const MOUNT: &str = "mount -o loop,errors=remount-ro image card";
+
+    fn new() -> Result<Self> {
+        let folder = tempfile::tempdir()?;
+        let make = "mkdir card && truncate -s 64M image && mkfs.ext4 -q image";
+        let script = format!("cd {} && {make} && {}", folder.path().display(), Card::MOUNT);
+        let holder = hosts::hold("card", &["--mount"], &script, folder.path(), Duration::from_secs(300))?;
+        let outer = format!("/proc/{}/root{}/card", holder.id(), folder.path().display());
+        symlink(outer, folder.path().join("link"))?;
+        Ok(Card { holder, folder })
+    }
+
+    /// Where programs outside the namespace find it.
+    fn path(&self) -> PathBuf {
+        self.folder.path().join("link")
+    }
+
+    fn run(&self, script: &str) -> Result<()> {
+        let script = format!("cd {} && {script}", self.folder.path().display());
+        output(hosts::enter(self.holder.id(), &["--mount"], "sh").args(["-c", &script])).map(drop)
+    }
+}
+
+/// Thaws a card when it is dropped. A process that waits for a frozen one cannot be killed.
+struct Frozen<'a>(&'a Card);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.run("fsfreeze --unfreeze card");
+    }
+}
+
+fn server_on(card: &Card, settings: Value) -> Result<Cluster> {
+    let cluster =
+        Cluster::plain().settings(json!({"data_dir": card.path().join("data")})).settings(settings).start()?;
+    enable_alerts(&cluster)?;
+    cluster.run("kv put colour green")?;
+    Ok(cluster)
+}
+
+#[test]
+fn a_disk_that_fails_is_one_alert_until_it_is_repaired() -> Result<()> {
+    let card = Card::new()?;
+    let cluster = server_on(&card, json!({}))?;
+
+    // This is what ext4 does after an error of its device.
+    card.run("mount -o remount,abort card")?;
+    advises_restore(&wait_for_alerts(&cluster.receiver, &["firing disk-failure"])?)?;
+    wait_for_failed_status(&cluster, "the disk of data_dir is read-only")?;
+    let beats = heartbeats(&cluster);
+    wait::until("all files to be closed", SETTLE_TIMEOUT, || card.run("umount card"))?;
+    wait::holds("one alert", QUIET, || has_alerts(&cluster.receiver, &["firing disk-failure"]).map(drop))?;
+    assert_eq!((heartbeats(&cluster), fs::read_dir(card.path())?.count()), (beats, 0));
+
+    card.run(Card::MOUNT)?;
+    wait_for_alerts(&cluster.receiver, &["firing disk-failure", "resolved disk-failure"])?;
+    cluster.cli().wait_for("kv get colour", &["green"])?;
+    wait_for_heartbeat(&cluster, beats)
+}
+
+#[test]
+fn a_server_that_starts_on_a_read_only_disk_stays_and_says_so() -> Result<()> {
+    let card = Card::new()?;
+    let mut cluster = server_on(&card, json!({"log_file": card.path().join("lictor.log")}))?;
+    cluster.servers[0].terminate()?;
+    card.run("mount -o remount,ro card")?;
+    cluster.servers[0].restart()?;
+    advises_restore(&wait_for_alerts(&cluster.receiver, &["firing disk-failure"])?)?;
+    wait_for_failed_status(&cluster, "the disk of data_dir is read-only")?;
+    cluster.servers[0].check_running()?;
+
+    card.run("mount -o remount,rw card")?;
+    wait_for_alerts(&cluster.receiver, &["firing disk-failure", "resolved disk-failure"])?;
+    cluster.cli().wait_for("kv get colour", &["green"]).map(drop)
+}
+
+#[test]
+fn a_stalled_disk_is_an_alert_and_a_slow_one_is_not() -> Result<()> {
+    let card = Card::new()?;
+    let cluster = server_on(&card, json!({"log_file": card.path().join("lictor.log")}))?;
+    card.run("fsfreeze --freeze card")?;
+    let frozen = Frozen(&card);
+    // Raft's thread hangs in this write.
+    let mut write = Process::start("kv put", cluster.command("kv put colour red"), &cluster.path("put.log"))?;
+    wait::holds("no alert", Duration::from_secs(15), || has_alerts(&cluster.receiver, &[]).map(drop))?;
+
+    let alert = wait_for_alerts(&cluster.receiver, &["firing disk-failure"])?;
+    advises_restore(&alert)?;
+    has(text(&alert, "output"), "is stalled")?;
+    has(&cluster.cli().outcome("status")?.text(), "the disk of data_dir is stalled")?;
+    write.kill()?;
+
+    let beats = heartbeats(&cluster);
+    drop(frozen);
+    let ended = ["firing disk-failure", "resolved disk-failure"];
+    wait_for_alerts(&cluster.receiver, &ended)?;
+    wait_for_heartbeat(&cluster, beats)?;
+    wait::holds("no further alert", QUIET, || has_alerts(&cluster.receiver, &ended).map(drop))
+}
