@@ -73,6 +73,8 @@ pub type MoreStats = Arc<dyn Fn(&mut BTreeMap<String, BTreeMap<String, String>>)
 
 /// Returns what a server with these settings knows about alerts.
 pub type ReadAlerts = Box<dyn Fn(&Settings) -> agent_api::http::local::Alerts + Send + Sync>;
+/// Makes the leader send a test alert.
+pub type TestLeaderAlerts = Box<dyn Fn() -> BoxFuture<'static, Result<Vec<String>, String>> + Send + Sync>;
 /// Whether a server has a watched host with this ID.
 pub type HasWatchedHost = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
@@ -91,6 +93,8 @@ pub struct Local {
     more: MoreStats,
     /// `None` on a client.
     pub(super) alerts: Option<ReadAlerts>,
+    /// `None` on a client.
+    pub(super) test_leader_alerts: Option<TestLeaderAlerts>,
     /// `None` on a client.
     pub(super) has_watched_host: Option<HasWatchedHost>,
     pub(super) watched_ids: WatchedIds,
@@ -190,6 +194,7 @@ impl Local {
             current,
             more,
             alerts: None,
+            test_leader_alerts: None,
             has_watched_host: None,
             wan,
             own,
@@ -627,6 +632,11 @@ impl LocalAgent for Local {
             let node = &self.config.node_name;
             Err(LocalError::Failed(format!("{node} is a client, and only servers send alerts: run this on a server")))
         })
+    }
+
+    fn test_alerts_of_leader(&self) -> BoxFuture<'_, Result<Vec<String>, LocalError>> {
+        let Some(test) = &self.test_leader_alerts else { return self.test_alerts() };
+        Box::pin(async move { test().await.map_err(LocalError::Failed) })
     }
 
     fn alerts(&self) -> Option<agent_api::http::local::Alerts> {

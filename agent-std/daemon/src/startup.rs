@@ -207,6 +207,8 @@ impl Startup {
         if let Some(running) = calls.running.clone() {
             let server = running.clone();
             local.has_watched_host = Some(Box::new(move |id| server.has_watched_host(id)));
+            let server = running.clone();
+            local.test_leader_alerts = Some(Box::new(move || Box::pin(server.clone().test_alerts())));
             local.alerts = Some(Box::new(move |settings| running.alerts(settings)));
         }
         let local = Arc::new(local.secured(security.clone()).with_members(gossip.members.clone()));

@@ -157,17 +157,16 @@ fn a_test_says_why_it_failed_and_a_server_without_receiver_is_reported() -> Resu
     let second = cluster.start_agent(Program::Lictor, Role::Server(1), &settings)?;
     assert_eq!(message(receiver, "firing", "alerts")?["alerts"][0]["node"], cluster.server().name);
     cluster.cli().wait_for("status", &["no alerts are sent while this server leads"])?;
-    let said = notify_test(&second, 0)?;
-    assert!(said.contains("has delivered") && said.contains("Warning: lictor-1: no alerts"), "{said}");
+    has(&notify_test(&second, 1)?, "lictor-1 sends no alerts")?;
+    second.http.put("/v1/agent/notify/test", "")?;
     let is_test = |it: &Request| it.body["status"] == "test" && it.head.contains("Basic dXNlcjp3b3Jk");
     assert!(receiver.requests().iter().any(is_test));
 
-    receiver.set_down(true);
-    let why = "lictor-2 cannot deliver a message: the answer is 503 Service Unavailable: nobody serves /*";
-    assert_eq!(notify_test(&second, 1)?.trim(), why);
-    receiver.set_down(false);
     cluster.set_notify(&notify)?;
-    message(receiver, "resolved", "alerts").map(drop)
+    message(receiver, "resolved", "alerts")?;
+    receiver.set_down(true);
+    let why = "lictor-1 cannot deliver a message: the answer is 503 Service Unavailable: nobody serves /*";
+    has(&notify_test(&second, 1)?, why)
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub(in crate::cli) const NAME: &str = "server-1";
 /// The config file that gives commands their way to the server. It is read first, so that the user's own settings count.
 pub(in crate::cli) const SOCKET_FILE: &str = "00-setup.hcl";
 /// The name of the policy of its backups, and of the service that took them in 0.3.0.
-pub(in crate::cli) const BACKUP_POLICY: &str = "lictor-backup";
+pub(in crate::cli) const BACKUP_POLICY: &str = agent_health::storage::BACKUP_POLICY;
 /// The format of `setup.json`.
 const FORMAT: u32 = 1;
 

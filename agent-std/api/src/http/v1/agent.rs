@@ -101,9 +101,10 @@ pub(super) async fn reload(api: &Api) -> Result {
     Ok(Reply::empty())
 }
 
-/// Sends a test alert. Consul has no such endpoint.
-pub(super) async fn test_alerts(api: &Api) -> Result {
-    Ok(Reply::json(&api.local.test_alerts().await?))
+/// Sends a test alert, with `leader` through the leader. Consul has no such endpoint.
+pub(super) async fn test_alerts(api: &Api, ask: &ApiRequest) -> Result {
+    let test = if ask.params.has("leader") { api.local.test_alerts_of_leader() } else { api.local.test_alerts() };
+    Ok(Reply::json(&test.await?))
 }
 
 /// Sets one of the agent's own tokens.

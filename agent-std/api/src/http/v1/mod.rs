@@ -98,7 +98,7 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::AgentMembers => Box::pin(agent::members(api, ask)),
         Endpoint::AgentMetrics => Box::pin(metrics::get(api, ask)),
         Endpoint::AgentMonitor => Box::pin(ready(agent::monitor(api, ask))),
-        Endpoint::AgentNotifyTest => Box::pin(agent::test_alerts(api)),
+        Endpoint::AgentNotifyTest => Box::pin(agent::test_alerts(api, ask)),
         Endpoint::AgentQuery => Box::pin(gossip_query::ask(api, ask)),
         Endpoint::AgentReload => Box::pin(agent::reload(api)),
         Endpoint::AgentSelf => Box::pin(agent::itself(api)),
