@@ -316,7 +316,7 @@ fn a_snapshot_from_before_the_first_receiver_leaves_no_alert_open() -> Result<()
 }
 
 #[test]
-fn an_alert_that_only_the_snapshot_has_ends_without_a_duration() -> Result<()> {
+fn a_problem_from_before_a_restore_ends_without_a_duration() -> Result<()> {
     let mut cluster = Cluster::plain().alerts("1s").start()?;
     let ends_with_duration = |cluster: &Cluster, node: &str| -> Result<bool> {
         let seen = cluster.receiver.messages().len();
@@ -332,12 +332,12 @@ fn an_alert_that_only_the_snapshot_has_ends_without_a_duration() -> Result<()> {
 
     cluster.run("snapshot restore backup")?;
     has_open(&cluster.receiver, &["ended", "open"])?;
-    // The next leader must know which alert is from the snapshot.
+    // The next leader must know of the restore.
     cluster.servers[0].kill()?;
     cluster.servers[0].restart()?;
     cluster.ready()?;
     assert!(!ends_with_duration(&cluster, "ended")?);
-    assert!(ends_with_duration(&cluster, "open")?);
+    assert!(!ends_with_duration(&cluster, "open")?);
 
     set(&cluster, "ended", "critical")?;
     has_open(&cluster.receiver, &["ended"])?;

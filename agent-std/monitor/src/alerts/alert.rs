@@ -1,7 +1,7 @@
 //! Alerts, and the messages that report them.
 
 use agent_base::{
-    clock::{StoredTime, UnixTime},
+    clock::UnixTime,
     model::{SERF_HEALTH, StoredEntry},
     name_case::fold,
     site,
@@ -36,16 +36,14 @@ pub struct Alert {
     pub phase: Phase,
     /// When it began.
     pub since: UnixTime,
-    /// The same in the history's time, for an open alert. With it, a later leader needs no trust in this leader's clock.
-    pub start: Option<StoredTime>,
     /// When its latest beginning or end became due.
     pub changed: UnixTime,
     /// It has returned so often that its end is reported late.
     pub is_flapping: bool,
     /// A silence covers it. An open alert keeps this mark until it ends, or is sent again after the silence.
     pub is_silenced: bool,
-    /// It is from a snapshot, or the status that ends it is. Nobody knows when its problem has ended, so it has no duration.
-    pub is_restored: bool,
+    /// Its end has no duration, because a clock has stepped, a disk was full or a snapshot was restored since it began.
+    pub is_untimed: bool,
     /// For the alert about too many problems: the number of critical ones that it stands for.
     pub hidden: usize,
     /// If several servers report it: a text that they agree on, from which the IDs of its messages derive.

@@ -3,12 +3,12 @@
 use std::{collections::HashSet, time::Duration};
 
 use agent_base::{
-    clock::{Clock, Elapsed, Now, StoredTime, TOLERANCE},
+    clock::{Clock, Elapsed, Now, UnixTime},
     log_seldom, long_work,
     model::{ByteString, DirEntry, KvsRequest},
 };
 use agent_config::AlertFormat;
-use agent_health::ProblemKind;
+use agent_health::{Finding, ProblemKind};
 use agent_rpc::authorizer::ALERTS_KEY;
 use agent_server::server::Server;
 use agent_store::{
@@ -30,11 +30,15 @@ use super::{
 const RAFT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Messages wait this long for a write that keeps failing. An alert without an end is better than no alert.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// A clock that has stepped, and has not stepped back, counts as right after this time.
+const CLOCK_SETTLES: Duration = Duration::from_secs(60);
 
 /// Follows all symptoms while its server leads.
 pub struct ClusterAlerts {
     server: Server,
     leading: Option<Leading>,
+    /// The last reading of the clock that counts as right.
+    settled: Option<Now>,
 }
 
 struct Leading {
@@ -46,12 +50,8 @@ struct Leading {
     /// Whether its messages may be sent: they are stored, or this server leads although it cannot write.
     may_send: bool,
     unstored: Option<Unstored>,
-    /// The start of the last stretch of the history by which the ages were corrected.
-    stretch: Option<StoredTime>,
-    /// The last known present of the history, and when that was.
-    history_clock: (StoredTime, Elapsed),
-    /// Whether the history is as a restore has left it. It may end at a wrong clock, so starts in it are provisional.
-    is_restored: bool,
+    /// Whether the next leader cannot rely on the times that this one stores now.
+    is_disturbed: bool,
 }
 
 /// The outbox cannot be stored.
@@ -66,7 +66,7 @@ enum Unstored {
 impl ClusterAlerts {
     /// Creates one that does not lead yet.
     pub fn new(server: Server) -> Self {
-        ClusterAlerts { server, leading: None }
+        ClusterAlerts { server, leading: None, settled: None }
     }
 
     /// The outbox, while this server leads.
@@ -81,12 +81,17 @@ impl ClusterAlerts {
 
     /// Observes the symptoms, lets the time pass, and stores what has changed.
     pub async fn follow(&mut self, format: AlertFormat, after: Duration, clock: Clock<'_>) {
+        let is_clock_doubtful = self.is_clock_doubtful(clock());
         let server = &self.server;
         let view = server.consensus().view();
         self.leading.take_if(|leading| !view.is_leader || leading.term != view.term);
         if self.leading.is_none() && view.is_leader && is_confirmed(server).await {
             server.store().give_way(&[Interest::Topic(Topic::Checks)]).await;
-            self.leading = Some(Leading::take_over(server, view.term, format, after, clock()));
+            let now = clock();
+            let leading = self.leading.insert(Leading::take_over(server, view.term, format, after, now));
+            if is_clock_doubtful {
+                leading.outbox.tracker.disturb(now.unix);
+            }
         }
         let Some(leading) = &mut self.leading else { return };
         // The state is read afterwards, so that it has the results that have ended a wait.
@@ -96,11 +101,14 @@ impl ClusterAlerts {
         }
         let now = clock();
         let state = server.store().state();
-        leading.observe(server, &state, now).await;
+        let findings = server.findings(now.unix);
+        let has_full_disk = findings.iter().any(|finding| finding.kind == ProblemKind::Disk);
+        leading.observe(server, &state, findings, now).await;
+        if has_full_disk {
+            leading.outbox.tracker.disturb(now.unix);
+        }
+        leading.set_disturbed(has_full_disk || is_clock_doubtful);
         leading.outbox.advance(now, after);
-        leading.follow_history(server, &state, now);
-        let history_time = leading.history_time(now);
-        leading.outbox.tracker.set_starts(state.history().timeline(), history_time, now.unix);
         if leading.outbox.is_changed() {
             // Alerts that have ended make room for those above the limit.
             leading.symptoms.repeat();
@@ -126,6 +134,18 @@ impl ClusterAlerts {
         }
         Some(message)
     }
+
+    /// Whether this server's clock may differ from that of another leader. It takes each reading, also on a follower.
+    fn is_clock_doubtful(&mut self, now: Now) -> bool {
+        if let Some(settled) = self.settled
+            && now.has_stepped_since(settled)
+            && now.elapsed.since(settled.elapsed) < CLOCK_SETTLES
+        {
+            return true;
+        }
+        self.settled = Some(now);
+        self.server.clock_error().is_some()
+    }
 }
 
 impl Leading {
@@ -134,6 +154,7 @@ impl Leading {
         let state = server.store().state();
         let record = stored(&state);
         let stored_at = record.history_time;
+        let disturbed = if record.is_placeholder() { Some(UnixTime::MAX) } else { record.disturbed };
         let mut outbox = Outbox::new(record);
         // The server that has reported a lost quorum may be gone. Only Alertmanager takes a reset silently.
         if format == AlertFormat::Alertmanager {
@@ -149,29 +170,22 @@ impl Leading {
         earlier.retain(|it| {
             it.outcome == Outcome::GoesOn || it.alert.kind != ProblemKind::Failed || !offline.contains(&*it.alert.site)
         });
-        outbox.tracker.take_over(earlier, past.timeline(), past.now(), after);
-        symptoms.repeat();
-        Leading {
-            outbox,
-            symptoms,
-            term,
-            index: index(&state),
-            may_send: false,
-            unstored: None,
-            stretch: None,
-            is_restored: false,
-            history_clock: (past.now(), now.elapsed),
+        outbox.tracker.take_over(earlier, after);
+        outbox.tracker.inherit_disturbance(disturbed);
+        if past.is_clock_behind() || disturbed.is_some_and(|time| time > now.unix) {
+            outbox.tracker.disturb(now.unix);
+            outbox.set_changed(true);
         }
+        symptoms.repeat();
+        Leading { outbox, symptoms, term, index: index(&state), may_send: false, unstored: None, is_disturbed: false }
     }
 
-    async fn observe(&mut self, server: &Server, state: &State, now: Now) {
+    async fn observe(&mut self, server: &Server, state: &State, findings: Vec<Finding>, now: Now) {
         if self.outbox.follow_restores(state.restored_index(), || stored(state), now) {
             long_work::begins().await;
             self.symptoms = Symptoms::after_restore(server.unconfirmed_failures(), &self.outbox.tracker);
-            self.is_restored = true;
-            self.history_clock = (state.history().now(now.unix), now.elapsed);
         }
-        if self.symptoms.update(state, server.findings(now.unix), now) {
+        if self.symptoms.update(state, findings, now) {
             // A deleted silence cannot tell the next leader what it has covered. The time of the record does.
             self.outbox.set_changed(true);
         }
@@ -181,34 +195,18 @@ impl Leading {
         self.outbox.observe(|tracker| self.symptoms.pass_to(tracker, state, now));
     }
 
-    /// Learns the history's present from each pass of the recorder, and corrects the ages after each gap.
-    fn follow_history(&mut self, server: &Server, state: &State, now: Now) {
-        let history = state.history();
-        let present = history.stored(now.unix);
-        // The history does not know the present just after an election or a step of the clock, nor with full disks.
-        if history.term() != self.term || present.distance(server.recorded_until(state)) > TOLERANCE {
-            return;
-        }
-        self.history_clock = (present, now.elapsed);
-        if std::mem::take(&mut self.is_restored) {
-            self.outbox.tracker.correct_starts(history.timeline(), present, now.unix);
+    fn set_disturbed(&mut self, is_disturbed: bool) {
+        if self.is_disturbed != is_disturbed {
+            self.is_disturbed = is_disturbed;
             self.outbox.set_changed(true);
         }
-        let stretch = history.timeline().gaps().last().map(|gap| gap.end);
-        if std::mem::replace(&mut self.stretch, stretch) != stretch {
-            self.outbox.tracker.correct_ages(history.timeline(), present);
-        }
-    }
-
-    /// The history's present.
-    fn history_time(&self, now: Now) -> StoredTime {
-        let (stored, read_at) = self.history_clock;
-        stored + now.elapsed.since(read_at)
     }
 
     /// Returns whether messages may be sent.
     async fn store(&mut self, server: &Server, now: Now) -> bool {
-        let record = Record { history_time: Some(self.history_time(now)), ..self.outbox.record() };
+        let history_time = Some(server.store().state().history().now(now.unix));
+        let disturbed = if self.is_disturbed { Some(UnixTime::MAX) } else { self.outbox.tracker.disturbed() };
+        let record = Record { history_time, disturbed, ..self.outbox.record() };
         let Err(error) = self.write(server, record, now).await else {
             self.outbox.set_changed(false);
             self.unstored = None;

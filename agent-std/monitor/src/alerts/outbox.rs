@@ -90,7 +90,7 @@ impl Outbox {
             queue.iter_mut().for_each(|batch| batch.alerts.retain(|alert| !known.contains(&alert.key())));
             self.backlog.load(queue);
             self.tracker.adopt(open);
-            self.tracker.forget_history();
+            self.tracker.disturb(now.unix);
             self.backlog.reset = Some(now.unix);
         }
         is_restored
@@ -110,7 +110,7 @@ impl Outbox {
 
     /// Lets the time pass, see `Tracker::advance`.
     pub fn advance(&mut self, now: Now, after: Duration) {
-        let Due { ends, beginnings, is_waiting, has_moved } = self.tracker.advance(now, after);
+        let Due { ends, beginnings, is_waiting, has_stepped } = self.tracker.advance(now, after);
         beginnings.iter().for_each(|alert| self.backlog.hold(alert.key()));
         for (status, alerts) in [(Status::Resolved, ends), (Status::Firing, beginnings)] {
             if !alerts.is_empty() {
@@ -121,7 +121,7 @@ impl Outbox {
             self.backlog.held.clear();
         }
         self.backlog.expire(now);
-        self.backlog.is_changed |= has_moved;
+        self.backlog.is_changed |= has_stepped;
         if self.backlog.has_confirmed {
             let delay = if self.tracker.open().count() < MANY_OPEN { Duration::ZERO } else { CONFIRMATION_DELAY };
             self.backlog.is_changed |= now.elapsed >= *self.store_at.get_or_insert(now.elapsed + delay);

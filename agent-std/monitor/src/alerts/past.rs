@@ -1,7 +1,7 @@
 //! What a new leader takes over: the ages of the problems, and the problems that have ended before they were reported.
 //!
 //! The catalog dates each change of a check. The check keeps its status until the next change, so its age includes any time
-//! without a leader. The history has the same dates, and corrects them after a wrong clock. A problem that no check shows is only
+//! without a leader. The history has the same dates. A problem that no check shows is only
 //! known for the time in which a leader has recorded it. No time before a restore counts, because a problem of the snapshot
 //! may have ended since.
 
@@ -34,7 +34,7 @@ const MAX_SYNCS: usize = 2;
 pub struct Earlier {
     pub alert: Alert,
     /// It begins with the problem, which may have had another status or short breaks since.
-    pub time: Range<StoredTime>,
+    pub time: Range<UnixTime>,
     /// How much of `time` counts towards `after`.
     pub lasted: Duration,
     /// How much of that has had this status, without a break.
@@ -81,12 +81,9 @@ impl<'a> Past<'a> {
         Past { state, now: table.now(now), table, recorded, gaps, silences, after }
     }
 
-    pub fn timeline(&self) -> &Timeline {
-        self.table.timeline()
-    }
-
-    pub fn now(&self) -> StoredTime {
-        self.now
+    /// Whether this leader's clock is behind the times that its predecessor has recorded. The history then has the shortest gap.
+    pub fn is_clock_behind(&self) -> bool {
+        self.timeline().gaps().last().is_some_and(|gap| gap.end.since(gap.start) <= Duration::from_millis(1))
     }
 
     /// Returns the past of the `present` problems, and the problems that have ended lately. Those of one alert are sorted by time.
@@ -95,7 +92,11 @@ impl<'a> Past<'a> {
         let key = |alert: &Alert| (alert.kind, alert.node.clone(), stored_id(&alert.check));
         let mut present: BTreeMap<Key, &Alert> = present.map(|alert| (key(alert), alert)).collect();
         let handover = self.timeline().recorded_before(self.recorded, HANDOVER);
-        let seen_until = stored.map_or(StoredTime::MAX, |stored| stored.max(handover));
+        let seen_until = match stored {
+            Some(stored) if stored > self.now => handover,
+            Some(stored) => stored.max(handover),
+            None => StoredTime::MAX,
+        };
         let read_from = self.timeline().recorded_before(handover, self.after);
 
         let mut found: BTreeMap<Key, Vec<Earlier>> = BTreeMap::new();
@@ -126,6 +127,10 @@ impl<'a> Past<'a> {
         found.into_values().flatten().collect()
     }
 
+    fn timeline(&self) -> &Timeline {
+        self.table.timeline()
+    }
+
     /// Returns the alert for an entry of a node or of the cluster, unless such an entry has none.
     fn alert_of(&self, record: &Record, entry: StoredEntry<&str>) -> Option<Alert> {
         if entry.what != EntryType::Problem || entry.status == Severity::Maintenance {
@@ -135,7 +140,7 @@ impl<'a> Past<'a> {
         let node = self.state.node(&record.name);
         let name = node.map_or(&record.name, |node| &node.node.node);
         let site = site_name(node.map_or("", NodeEntry::site));
-        Some(Alert { site, ..Alert::recorded(kind, name, entry, self.timeline().shown(entry.start)) })
+        Some(Alert { site, ..Alert::recorded(kind, name, entry, self.unix(entry.start)) })
     }
 
     /// When a present problem began that has no entry in the record of its node.
@@ -167,7 +172,12 @@ impl<'a> Past<'a> {
 
     /// Converts a time of the catalog. One in the future counts as the present.
     fn stored(&self, unix: UnixTime) -> StoredTime {
-        self.timeline().shown_before(self.now, self.timeline().shown(self.now).since(unix))
+        self.table.stored(unix).min(self.now)
+    }
+
+    /// Converts a time of the history to this leader's clock.
+    fn unix(&self, stored: StoredTime) -> UnixTime {
+        UnixTime(stored.0.saturating_sub(self.table.lag()))
     }
 
     fn earlier(&self, alert: Alert, time: Range<StoredTime>, outcome: Outcome) -> Earlier {
@@ -180,7 +190,7 @@ impl<'a> Past<'a> {
         let id = if alert.kind == ProblemKind::Check { alert.check.clone() } else { alert.kind.name() };
         let silenced_until = self.silences.until_of_removed(&alert.node, &alert.site, &alert.service, &id, &alert.name);
         let lasted = known.min(timeline.shown(time.end).since(UnixTime(silenced_until)));
-        Earlier { alert, time, lasted, status_lasted: lasted, outcome }
+        Earlier { alert, time: self.unix(time.start)..self.unix(time.end), lasted, status_lasted: lasted, outcome }
     }
 
     /// How much of the time in which a check has failed counts towards `after`. The gaps count, but no recovery could be written
@@ -203,7 +213,7 @@ impl<'a> Past<'a> {
     /// Adds the next time of a problem. It continues the last one if the break between them was too short to end an alert.
     fn append(&self, all: &mut Vec<Earlier>, mut next: Earlier) {
         if let Some(last) = all.last() {
-            let pause = self.timeline().length(last.time.end..next.time.start);
+            let pause = next.time.start.since(last.time.end);
             if pause < first_hold(self.after) {
                 next.lasted += last.lasted.min(self.after).saturating_sub(pause / 2);
                 next.time.start = last.time.start;

@@ -47,6 +47,9 @@ pub struct Record {
     /// The history's own time when this was written. What has ended later is not in this record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_time: Option<StoredTime>,
+    /// Problems that have begun until this time end without a duration. [`UnixTime::MAX`] includes all until the next leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disturbed: Option<UnixTime>,
 }
 
 /// Beginnings or ends.
@@ -107,14 +110,13 @@ impl Record {
 
     /// Returns it as a leader continues it. `index` is the store's index of its last restore.
     ///
-    /// A snapshot's record gets [`Alert::is_restored`], and loses the open alerts of watched hosts. The leader checks these hosts
+    /// A snapshot's record loses the open alerts of watched hosts. The leader checks these hosts
     /// at once, so only those that still fail get a new alert. An alert whose beginning is still queued stays, because it will
     /// need an end.
     pub fn after_restore(mut self, index: u64) -> Self {
         if self.restored.unwrap_or(0) == index {
             return self;
         }
-        self.open.iter_mut().for_each(|alert| alert.is_restored = true);
         let beginnings = self.queue.iter().filter(|batch| batch.status == Status::Firing);
         let queued: BTreeSet<_> = beginnings.flat_map(|batch| &batch.alerts).map(Alert::key).collect();
         self.open.retain(|alert| alert.catalog_check() != Some(watched::CHECK) || queued.contains(&alert.key()));
@@ -177,12 +179,17 @@ pub mod tests {
     const SIXTH: &str = r#"{"format":1,"open":[{"kind":"failed","node":"nas","name":"no answer","is_critical":true,"since":5,"start":7}],"queue":[]}"#;
     /// Format 1 with an alert from a snapshot. Never rewrite this text.
     const SEVENTH: &str = r#"{"format":1,"open":[{"kind":"failed","node":"nas","name":"no answer","is_critical":true,"since":5,"is_restored":true}],"queue":[]}"#;
+    /// Format 1 with the last disturbance. Never rewrite this text.
+    const EIGHTH: &str = r#"{"format":1,"open":[],"queue":[],"history_time":8,"disturbed":18446744073709551615}"#;
 
     #[test]
     fn stored_records_are_read_whole() {
-        for stored in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
+        for stored in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SEVENTH, EIGHTH] {
             assert_eq!(Record::decode(stored.as_bytes()).unwrap().encode(UnixTime(0)), stored.as_bytes());
         }
+        // `since` has the same time as `start`.
+        let without_start = SIXTH.replace(r#","start":7"#, "");
+        assert_eq!(Record::decode(SIXTH.as_bytes()).unwrap().encode(UnixTime(0)), without_start.as_bytes());
         let later = FIRST.replace(r#""format":1"#, r#""format":2"#);
         assert!(Record::decode(later.as_bytes()).unwrap_err().contains("format 2"));
         assert!(Record::decode(b"{").is_err());

@@ -209,7 +209,7 @@ impl Symptoms {
             };
             let gone = |&(alert, former): &(&Alert, Option<Absence>)| {
                 let since = alert.catalog_check().and_then(|id| self.observer.status_since(key, id));
-                (alert.key(), Gone { absence: absence(alert, former), since, is_undated: lacks_failure(alert, state) })
+                (alert.key(), Gone { absence: absence(alert, former), since })
             };
             alerts.iter().map(gone).collect()
         })
@@ -239,14 +239,10 @@ impl Symptoms {
                     ..Alert::new(symptom, state.history().timeline().shown(loss.start))
                 };
             }
-            // A restored check has no date, and the tracker does not keep the start of a host that was awaited.
-            let first_seen = || {
-                let known = self.by_node.get(key).filter(|_| check.id() == watched::CHECK)?;
-                known.iter().find(|alert| alert.check == watched::CHECK).map(|alert| alert.since)
-            };
-            let since = self.observer.status_since(key, check.id()).or_else(first_seen).unwrap_or(now.unix);
+            // A restored check has no date.
+            let since = self.observer.status_since(key, check.id());
             let phase = if self.observer.is_waiting(key, check.id()) { Phase::Waiting } else { Phase::Failing };
-            Alert { phase, ..Alert::new(symptom, since) }
+            Alert { phase, is_untimed: since.is_none(), ..Alert::new(symptom, since.unwrap_or(now.unix)) }
         };
         self.observer.with_health(key, &Extent::WHOLE, |health| {
             let health = health.with_silences(self.silences.clone());
@@ -268,13 +264,7 @@ impl Symptoms {
 fn is_rolled_back(alert: &Alert, state: &State) -> bool {
     let (Some(node), Some(id)) = (state.node(&alert.node), alert.catalog_check()) else { return false };
     let is_restored = node.checks.get(id).is_some_and(|check| check.modify_index < state.restored_index());
-    is_restored && lacks_failure(alert, state)
-}
-
-/// Whether the check of an alert has had its status since before the failure, according to a restored catalog.
-fn lacks_failure(alert: &Alert, state: &State) -> bool {
-    let (Some(node), Some(id)) = (state.node(&alert.node), alert.catalog_check()) else { return false };
-    state.restored_index() > 0 && node.checks.contains(id) && UnixTime(node.status_since(id)) < alert.since
+    is_restored && UnixTime(node.status_since(id)) < alert.since
 }
 
 /// Whether an alert is about a lost service that works again, on any node.

@@ -10,9 +10,11 @@
 //!
 //! A silenced symptom is not reported. If its alert is open already, that stays open, and is sent again after the silence.
 //!
+//! A duration is the time of day at the end minus the one at the beginning. Nothing corrects it: after a *disturbance*, which is a step
+//! of the clock, a full disk or a restore, the problems that have begun until then end without one.
+//!
 //! Alerts follow services: a failing check continues the entry of a removed one with the same node and service.
 
-mod age;
 mod entry;
 mod limits;
 
@@ -21,9 +23,8 @@ use std::{
     time::Duration,
 };
 
-use agent_base::clock::{Elapsed, Now, StoredTime, UnixTime};
+use agent_base::clock::{Elapsed, Now, UnixTime};
 use agent_health::{Absence, ProblemKind};
-use agent_store::state::history::Timeline;
 
 use self::entry::Entry;
 pub use self::{
@@ -44,8 +45,8 @@ const LONGEST_WAIT: u32 = 4;
 pub struct Tracker {
     entries: BTreeMap<Key, Entry>,
     last_step: Option<Now>,
-    /// Whether ages have changed, so that the next step dates the beginnings again.
-    must_date: bool,
+    /// The last disturbance. A problem from before it may only appear later, as at the end of its silence.
+    disturbed: Option<UnixTime>,
     /// Since when a message about beginnings waits, and one about ends.
     waiting: [Option<Elapsed>; 2],
 }
@@ -56,8 +57,8 @@ pub struct Due {
     pub beginnings: Vec<Alert>,
     /// Whether these and earlier beginnings wait for others.
     pub is_waiting: bool,
-    /// Whether the starts of open alerts have moved, because the clock was set.
-    pub has_moved: bool,
+    /// Whether the clock has stepped, so that the open alerts have lost their durations.
+    pub has_stepped: bool,
 }
 
 /// Why a symptom is not there.
@@ -66,13 +67,11 @@ pub struct Gone {
     pub absence: Absence,
     /// When it has ended, if the catalog knows that.
     pub since: Option<UnixTime>,
-    /// Whether a restore has taken the failure out of the catalog, so that no change of status dates its end.
-    pub is_undated: bool,
 }
 
 impl From<Absence> for Gone {
     fn from(absence: Absence) -> Self {
-        Gone { absence, since: None, is_undated: false }
+        Gone { absence, since: None }
     }
 }
 
@@ -104,9 +103,8 @@ impl Tracker {
         self.entries.values().map(|entry| (&entry.alert, entry.absence))
     }
 
-    /// Lets the time until the election at `now` count. It follows the first [`Tracker::observe`], and another one must follow.
-    pub fn take_over(&mut self, earlier: Vec<Earlier>, timeline: &Timeline, now: StoredTime, after: Duration) {
-        self.entries.values_mut().for_each(|entry| entry.inherit_age(timeline, now));
+    /// Lets the time until the election count. It follows the first [`Tracker::observe`], and another one must follow.
+    pub fn take_over(&mut self, earlier: Vec<Earlier>, after: Duration) {
         // An open alert may have another key than the check that continues it.
         let keys: BTreeMap<Key, Key> = self.entries.iter().map(|(key, it)| (it.alert.key(), key.clone())).collect();
         let continued =
@@ -125,32 +123,25 @@ impl Tracker {
                 self.entries.entry(key.clone()).or_insert_with(|| Entry::missed(alert.clone()));
             }
             if let Some(entry) = self.entries.get_mut(&key) {
-                entry.take_over(&earlier, timeline, now, after);
+                entry.take_over(&earlier, after);
             }
         }
-        self.must_date = true;
     }
 
-    /// Takes a timeline with a new gap, which may show that a clock was wrong.
-    pub fn correct_ages(&mut self, timeline: &Timeline, now: StoredTime) {
-        for entry in self.entries.values_mut() {
-            self.must_date |= entry.correct_age(timeline, now);
-        }
+    /// The time of the last disturbance.
+    pub fn disturbed(&self) -> Option<UnixTime> {
+        self.disturbed
     }
 
-    /// Forgets all stored times, because a restore has replaced the history.
-    pub fn forget_history(&mut self) {
-        self.entries.values_mut().for_each(Entry::forget_history);
+    /// Takes a disturbance that happens `now`.
+    pub fn disturb(&mut self, now: UnixTime) {
+        self.entries.values_mut().for_each(Entry::drop_duration);
+        self.disturbed = Some(now);
     }
 
-    /// Finds all starts again, because the history has found its present `stored` after a restore.
-    pub fn correct_starts(&mut self, timeline: &Timeline, stored: StoredTime, now: UnixTime) {
-        self.entries.values_mut().for_each(|entry| entry.correct_start(timeline, stored, now));
-    }
-
-    /// Gives each open alert its [`Alert::start`]. It follows each [`Tracker::advance`]. `stored` is the history's present.
-    pub fn set_starts(&mut self, timeline: &Timeline, stored: StoredTime, now: UnixTime) {
-        self.entries.values_mut().for_each(|entry| entry.set_start(timeline, stored, now));
+    /// Takes the last disturbance under an earlier leader. [`Tracker::advance`] applies it.
+    pub fn inherit_disturbance(&mut self, time: Option<UnixTime>) {
+        self.disturbed = time;
     }
 
     /// Takes all symptoms that exist now. For an earlier one, `gone` says why it is not there.
@@ -209,15 +200,15 @@ impl Tracker {
     pub fn advance(&mut self, now: Now, after: Duration) -> Due {
         let last = self.last_step.replace(now).unwrap_or(now);
         let time = now.elapsed.since(last.elapsed);
-        if now.has_stepped_since(last) {
-            self.entries.values_mut().for_each(|entry| entry.drop_new_dates(last, now));
-            self.must_date = true;
+        let has_stepped = now.has_stepped_since(last);
+        if has_stepped {
+            self.disturb(now.unix);
         }
-        let must_date = std::mem::take(&mut self.must_date);
-        let mut has_moved = false;
         self.entries.retain(|_, entry| {
+            if self.disturbed.is_some_and(|disturbed| entry.alert.since <= disturbed) {
+                entry.drop_duration();
+            }
             entry.pass(time, now.unix, after);
-            has_moved |= must_date && entry.follow_clock(now.unix);
             entry.matters(after)
         });
         let mut ends = Vec::new();
@@ -230,7 +221,7 @@ impl Tracker {
         if !is_waiting {
             self.entries.values_mut().for_each(Entry::release);
         }
-        Due { ends, beginnings, is_waiting, has_moved }
+        Due { ends, beginnings, is_waiting, has_stepped }
     }
 
     /// Whether the message with this status waits for more symptoms.

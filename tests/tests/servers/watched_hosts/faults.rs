@@ -5,7 +5,6 @@ use std::{
     io::{BufRead as _, BufReader, Write as _},
     net::{TcpListener, TcpStream},
     thread,
-    time::Instant,
 };
 
 use agent_tests::{cluster::Role, subject::Program};
@@ -122,7 +121,7 @@ fn a_restore_only_repeats_the_alerts_of_hosts_that_still_fail() -> Result<()> {
 }
 
 #[test]
-fn a_leader_that_takes_over_after_a_restore_counts_from_that_restore() -> Result<()> {
+fn a_leader_that_takes_over_after_a_restore_repeats_the_same_alerts() -> Result<()> {
     restore_two_failures(|cluster| {
         // A leader that gets a receiver takes the alerts over, as it does after an election.
         fs::write(cluster.servers[0].path("notify.json"), "{}")?;
@@ -152,14 +151,13 @@ fn restore_two_failures(restore: impl FnOnce(&Cluster) -> Result<()>) -> Result<
     cluster.receiver.wait_for_alerts("nas", &["firing", "resolved"])?;
     cluster.receiver.wait_for_alerts("printer", &["firing", "resolved"])?;
 
-    let restored = Instant::now();
     restore(&cluster)?;
     cluster.receiver.wait_for_alerts("printer", &["firing", "resolved", "firing"])?;
     printer.set_down(false);
     cluster.receiver.wait_for_alerts("printer", &["firing", "resolved", "firing", "resolved"])?;
     let messages = cluster.receiver.messages();
     let end = messages.iter().flat_map(|message| list(&message["alerts"])).rfind(|alert| alert["node"] == "printer");
-    assert!(end.unwrap()["duration"].as_u64().unwrap() <= restored.elapsed().as_secs(), "{messages:?}");
+    assert!(end.unwrap()["duration"].is_null(), "{messages:?}");
     cluster.node("nas").wait_for_check(CHECK, "passing")?;
     cluster.receiver.wait_for_alerts("nas", &["firing", "resolved"]).map(drop)
 }

@@ -1,9 +1,6 @@
 //! An alert as it is stored. Earlier releases have a flag for each level and phase.
 
-use agent_base::{
-    clock::{StoredTime, UnixTime},
-    model::is_zero,
-};
+use agent_base::{clock::UnixTime, model::is_zero};
 use agent_health::ProblemKind;
 use serde::{Deserialize, Serialize};
 
@@ -44,10 +41,9 @@ pub struct StoredAlert {
     hidden: usize,
     #[serde(skip_serializing_if = "is_zero")]
     outage: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    start: Option<StoredTime>,
-    #[serde(skip_serializing_if = "is_zero")]
-    is_restored: bool,
+    /// Under this name, 0.4.0 also sends no duration.
+    #[serde(rename = "is_restored", skip_serializing_if = "is_zero")]
+    is_untimed: bool,
 }
 
 impl StoredAlert {
@@ -75,11 +71,10 @@ impl From<StoredAlert> for Alert {
             name: stored.name,
             output: stored.output,
             since: stored.since,
-            start: stored.start,
             changed: stored.changed,
             is_flapping: stored.is_flapping,
             is_silenced: stored.is_silenced,
-            is_restored: stored.is_restored,
+            is_untimed: stored.is_untimed,
             hidden: stored.hidden,
             outage: stored.outage,
         }
@@ -102,11 +97,10 @@ impl From<Alert> for StoredAlert {
             name: alert.name,
             output: alert.output,
             since: alert.since,
-            start: alert.start,
             changed: alert.changed,
             is_flapping: alert.is_flapping,
             is_silenced: alert.is_silenced,
-            is_restored: alert.is_restored,
+            is_untimed: alert.is_untimed,
             hidden: alert.hidden,
             outage: alert.outage,
         }

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use agent_base::clock::{Now, StoredTime, TOLERANCE, UnixTime};
+use agent_base::clock::{TOLERANCE, UnixTime};
 use agent_health::Absence;
-use agent_store::state::history::Timeline;
 
-use super::{Gone, age::Age};
+use super::Gone;
 use crate::{
     alerts::{
         alert::{Alert, End, EndCause, Level, Phase, Status},
@@ -17,7 +16,7 @@ use crate::{
 
 /// A longer time between two steps only counts for a check that still fails, because nothing else was observed in it.
 const LONGEST_STEP: Duration = Duration::from_secs(5);
-/// An end names no longer duration than this, unless this leader has measured it. One of the clocks was wrong.
+/// An end names no longer duration than this, because a clock may have been set while its server was stopped.
 const MAX_LASTED: Duration = Duration::from_secs(364 * 24 * 3600);
 /// A symptom that returns within this multiple of `after` is flapping.
 const MEMORY: u32 = 20;
@@ -42,17 +41,14 @@ pub struct Entry {
     pub lasted: Duration,
     /// For how long it has been critical without a break.
     critical_for: Duration,
-    /// `None` if only [`Alert::since`] says when it began.
-    age: Option<Age>,
-    /// When it began, in the history's time.
-    start: Option<StoredTime>,
     /// Its beginning is reported by the next step, with at least this level.
     due: Option<Level>,
     report: Report,
-    ending: Ending,
+    /// When its symptom has ended. `None` if it goes on, or if only the next step dates its end.
+    ended: Option<UnixTime>,
     /// Whether no step has passed since it was first observed. The time until the next one does not count.
     is_new: bool,
-    /// Whether its age was read from the catalog since the last step.
+    /// Whether its beginning was read from the catalog since the last step.
     is_just_dated: bool,
     /// For how long it has been absent without a break.
     absent_for: Duration,
@@ -72,17 +68,6 @@ enum Report {
     Open(Alert),
 }
 
-/// When a symptom has ended.
-#[derive(Clone, Copy, Default)]
-enum Ending {
-    /// It goes on, or only the next step says when it has ended.
-    #[default]
-    Unknown,
-    At(UnixTime),
-    /// This long before the last step, by the monotonic clock.
-    Ago(Duration),
-}
-
 impl Entry {
     /// Creates one that [`Entry::see`] fills.
     pub fn unseen() -> Self {
@@ -92,7 +77,7 @@ impl Entry {
     /// Continues an open alert.
     pub fn adopt(alert: Alert) -> Self {
         let ends = if alert.is_flapping { 2 } else { 0 };
-        Entry { report: Report::Open(alert.clone()), start: alert.start, alert, ends, ..Entry::default() }
+        Entry { report: Report::Open(alert.clone()), alert, ends, ..Entry::default() }
     }
 
     /// Creates one for a problem that has ended before this leader. [`Entry::miss`] must follow.
@@ -126,38 +111,31 @@ impl Entry {
         self.absence.is_none() || self.is_open_or_due() || !self.lasted.is_zero() || is_remembered
     }
 
-    /// The time since it began.
-    fn age(&self, now: UnixTime) -> Duration {
-        self.age.as_ref().map_or(now.since(self.alert.since), Age::total)
-    }
-
     /// Its symptom is there.
-    pub fn see(&mut self, alert: Alert, now: UnixTime) {
+    pub fn see(&mut self, mut alert: Alert, now: UnixTime) {
         let goes_on = self.is_open_or_due() || !self.lasted.is_zero();
-        // A start in the future is from another clock.
-        let since = if goes_on { self.alert.since } else { alert.since.min(now) };
         if !goes_on && (self.is_new || self.absence.is_some()) {
-            // The start of an older symptom may be from another clock.
-            self.age = (now.distance(since) <= LONGEST_STEP).then(|| Age::measured(now.since(since)));
-            self.start = None;
+            let is_from_other_clock = alert.since > now + TOLERANCE;
+            let may_have_gone_on = self.absence == Some(Absence::Unknown);
+            alert.is_untimed |= is_from_other_clock || (may_have_gone_on && self.alert.is_untimed);
+            alert.since = alert.since.min(now);
             self.is_just_dated = true;
+        } else {
+            alert.since = self.alert.since;
+            alert.is_untimed = self.alert.is_untimed;
         }
         if let Some(reported) = self.reported_mut() {
             reported.output.clone_from(&alert.output);
             reported.is_silenced |= alert.is_silenced;
             reported.hidden = reported.hidden.min(alert.hidden);
         }
-        self.alert = Alert { since, ..alert };
+        self.alert = alert;
         self.absence = None;
-        self.ending = Ending::Unknown;
+        self.ended = None;
     }
 
     /// Its symptom is not there.
-    pub fn miss(&mut self, Gone { absence, since, is_undated }: Gone) {
-        let has_waited = self.absence == Some(Absence::Unknown) && absence != Absence::Unknown;
-        if let Some(reported) = self.reported_mut() {
-            reported.is_restored |= has_waited && is_undated;
-        }
+    pub fn miss(&mut self, Gone { absence, since }: Gone) {
         if absence == Absence::Recovered && self.alert.phase == Phase::Waiting {
             self.lasted = Duration::ZERO;
             self.waited = Duration::ZERO;
@@ -165,53 +143,24 @@ impl Entry {
         let has_recovered = absence == Absence::Removed && self.absence == Some(Absence::Recovered);
         self.absence = Some(if has_recovered { Absence::Recovered } else { absence });
         if absence == Absence::Unknown {
-            self.ending = Ending::Unknown;
-        } else if let (Ending::Unknown, Some(since)) = (self.ending, since) {
-            self.ending = Ending::At(since);
+            self.ended = None;
+        } else if self.ended.is_none() {
+            self.ended = since.filter(|end| *end >= self.alert.since);
         }
     }
 
-    /// Takes its age at the election at `now` from the history, if its start is known.
-    pub fn inherit_age(&mut self, timeline: &Timeline, now: StoredTime) {
-        if let Some(start) = self.start {
-            self.age = Some(Age::inherited(start..now, timeline));
+    /// Its end gets no duration.
+    pub fn drop_duration(&mut self) {
+        self.alert.is_untimed = true;
+        if let Some(reported) = self.reported_mut() {
+            reported.is_untimed = true;
         }
     }
 
-    /// Takes a timeline with a new gap. Returns whether its age has changed.
-    pub fn correct_age(&mut self, timeline: &Timeline, now: StoredTime) -> bool {
-        let Some(age) = &mut self.age else { return false };
-        let has_ended = matches!(self.ending, Ending::Ago(_));
-        if has_ended { age.correct(timeline) } else { age.correct_until(timeline, now) }
-    }
-
-    /// Forgets all stored times.
-    pub fn forget_history(&mut self) {
-        self.age = self.age.as_ref().map(|age| Age::measured(age.total()));
-        self.start = None;
-    }
-
-    /// Replaces its start by the time that the history shows its age before `stored`.
-    pub fn correct_start(&mut self, timeline: &Timeline, stored: StoredTime, now: UnixTime) {
-        self.start = Some(timeline.shown_before(stored, self.age(now)));
-    }
-
-    /// Finds its start in the history, whose present is `stored`, and gives that to its open alert.
-    pub fn set_start(&mut self, timeline: &Timeline, stored: StoredTime, now: UnixTime) {
-        let age = self.age(now);
-        // Gaps may be shown shorter while a clock is wrong, so the timeline is only used if there is no other way.
-        let start = *self
-            .start
-            .get_or_insert_with(|| if age <= LONGEST_STEP { stored - age } else { timeline.shown_before(stored, age) });
-        if let Some(alert) = self.reported_mut() {
-            alert.start = Some(start);
-        }
-    }
-
-    /// Takes a time of its symptom before the election at `now`.
-    pub fn take_over(&mut self, earlier: &Earlier, timeline: &Timeline, now: StoredTime, after: Duration) {
+    /// Takes a time of its symptom before the election.
+    pub fn take_over(&mut self, earlier: &Earlier, after: Duration) {
         if earlier.outcome != Outcome::GoesOn {
-            self.ending = Ending::Ago(timeline.length(earlier.time.end..now));
+            self.ended = self.ended.max(Some(earlier.time.end));
         }
         let is_long = earlier.lasted >= after;
         let counts = match earlier.outcome {
@@ -223,8 +172,7 @@ impl Entry {
             return;
         }
         if !self.is_open_or_due() {
-            self.start = Some(earlier.time.start);
-            self.inherit_age(timeline, now);
+            self.alert.since = self.alert.since.min(earlier.time.start);
         }
         self.lasted = self.lasted.max(earlier.lasted.min(after));
         if self.alert.phase == Phase::Covered {
@@ -239,21 +187,6 @@ impl Entry {
             self.due = self.due.max(Some(earlier.alert.level));
         } else if earlier.outcome == Outcome::GoesOn {
             self.critical_for = critical_for;
-        }
-    }
-
-    /// The clock has stepped since the `last` step, so the catalog's dates from that time may be from either clock.
-    /// An end is kept if only the present clock can have given it.
-    pub fn drop_new_dates(&mut self, last: Now, now: Now) {
-        if self.is_just_dated {
-            self.age = Some(Age::default());
-        }
-        let Ending::At(end) = self.ending else { return };
-        let time = now.elapsed.since(last.elapsed);
-        let by_former_clock = last.unix..=last.unix + time;
-        let by_present_clock = now.unix - time..=now.unix;
-        if by_former_clock.contains(&end) || !by_present_clock.contains(&end) {
-            self.ending = Ending::Unknown;
         }
     }
 
@@ -287,12 +220,7 @@ impl Entry {
                 self.lasted = self.lasted.saturating_sub(observed / 2);
                 self.critical_for = Duration::ZERO;
                 self.absent_for += observed;
-                self.ending = Ending::Ago(match self.ending {
-                    Ending::Ago(ago) => ago + time,
-                    // An end before the beginning is from another clock.
-                    Ending::At(end) if now.since(end) <= self.age(now) => now.since(end),
-                    Ending::At(_) | Ending::Unknown => time,
-                });
+                self.ended.get_or_insert(now);
             }
         }
     }
@@ -322,8 +250,8 @@ impl Entry {
                 Level::Warning | Level::Escalated => Level::Escalated,
                 Level::Critical => Level::Critical,
             };
-            let Alert { check, service, site, outage, is_restored, .. } = reported;
-            alert = Alert { level, check, service, site, outage, is_restored, ..alert };
+            let Alert { check, service, site, outage, .. } = reported;
+            alert = Alert { level, check, service, site, outage, ..alert };
         }
         self.critical_for = Duration::ZERO;
         self.report = Report::Held(alert.clone());
@@ -341,38 +269,16 @@ impl Entry {
     pub fn end(&mut self, now: UnixTime) -> Option<Alert> {
         let alert = self.reported()?.clone();
         let cause = if self.absence == Some(Absence::Removed) { EndCause::Removal } else { EndCause::Recovery };
-        let duration = self.duration(now).filter(|_| !alert.is_restored);
         // The history also rounds down. No second at all would mean an unknown duration.
-        let end = End { cause, seconds: duration.map_or(0, |duration| duration.as_secs().max(1)) };
+        let end = End { cause, seconds: self.duration().map_or(0, |duration| duration.as_secs().max(1)) };
         self.report = Report::Nothing;
-        self.age = None;
         self.lasted = Duration::ZERO;
         self.absent_for = Duration::ZERO;
         self.ends = self.ends.saturating_add(1);
-        Some(Alert {
-            phase: Phase::Ended(end),
-            is_flapping: false,
-            is_silenced: false,
-            start: None,
-            changed: now,
-            ..alert
-        })
+        Some(Alert { phase: Phase::Ended(end), is_flapping: false, is_silenced: false, changed: now, ..alert })
     }
 
-    /// Dates its beginning by the clock that shows `now`. Returns whether that changes an open alert.
-    pub fn follow_clock(&mut self, now: UnixTime) -> bool {
-        let Some(age) = &self.age else { return false };
-        let since = now - age.total();
-        if since.distance(self.alert.since) <= TOLERANCE {
-            return false;
-        }
-        self.alert.since = since;
-        let Some(reported) = self.reported_mut() else { return false };
-        reported.since = since;
-        true
-    }
-
-    /// Adds the `time` since the last step to its age, and returns how much of it the symptom was there, or was absent.
+    /// Returns how much of the `time` since the last step the symptom was there, or was absent.
     fn count(&mut self, time: Duration, now: UnixTime) -> Duration {
         let is_new = std::mem::take(&mut self.is_new);
         if std::mem::take(&mut self.is_just_dated) {
@@ -381,13 +287,9 @@ impl Entry {
             let was_paused = time > TOLERANCE;
             let earliest = if was_paused { now - time - TOLERANCE } else { now - time };
             if earliest < self.alert.since && self.alert.since <= now && self.alert.catalog_check().is_some() {
-                self.age = Some(Age::measured(now.since(self.alert.since)));
-                return self.age(now);
+                return now.since(self.alert.since);
             }
             return if is_new { Duration::ZERO } else { time.min(LONGEST_STEP) };
-        }
-        if let Some(age) = &mut self.age {
-            age.pass(time);
         }
         // A check keeps its status while the leader is paused.
         let has_failed_throughout =
@@ -396,11 +298,13 @@ impl Entry {
     }
 
     /// How long its symptom has lasted until its end, if that is known.
-    fn duration(&self, now: UnixTime) -> Option<Duration> {
-        let Ending::Ago(ago) = self.ending else { return None };
-        let duration = self.age(now).checked_sub(ago)?;
-        let is_measured = self.age.as_ref().is_some_and(|age| !age.is_inherited());
-        (is_measured || duration < MAX_LASTED).then_some(duration)
+    fn duration(&self) -> Option<Duration> {
+        let end = self.ended?;
+        let duration = end.since(self.alert.since);
+        if self.alert.is_untimed || end < self.alert.since || duration > MAX_LASTED {
+            return None;
+        }
+        Some(duration)
     }
 
     /// Whether a symptom that is there, and is not silenced, has a beginning to report.

@@ -111,7 +111,7 @@ fn a_new_leader_continues_and_reports_what_has_ended_during_the_election() {
         Waiting { tracker: Tracker::new(vec![alert("open", true), alert("ended", true)]), held: Vec::new() };
     let present = vec![alert("open", true), alert("young", true)];
     waiting.observe(present.clone(), 100, |_| Absence::Recovered);
-    let now = StoredTime(100_000);
+    let now = UnixTime(100_000);
     let earlier = |(node, seconds, outcome)| {
         let lasted = Duration::from_secs(seconds);
         Earlier { alert: alert(node, true), time: now - lasted..now, lasted, status_lasted: lasted, outcome }
@@ -122,28 +122,11 @@ fn a_new_leader_continues_and_reports_what_has_ended_during_the_election() {
         ("short", 29, Outcome::EndedUnseen),
         ("known", 31, Outcome::Ended),
     ];
-    waiting.tracker.take_over(all.map(earlier).into(), &Timeline::default(), now, AFTER);
+    waiting.tracker.take_over(all.map(earlier).into(), AFTER);
     waiting.observe(present, 100, |_| Absence::Recovered);
     let messages = (0..100).flat_map(|second| waiting.advance(second));
     let shown = messages.map(|(second, status, alerts)| format!("{second} {status:?} {}", alerts.len()));
     assert_eq!(shown.collect::<Vec<_>>(), ["0 Firing 1", "10 Resolved 2", "20 Firing 1"]);
-}
-
-#[test]
-fn a_new_leader_keeps_the_age_from_the_history_if_its_clock_is_behind_the_catalog() {
-    let failing = Alert { since: UnixTime(1_600_000), ..alert("a", true) };
-    let (mut waiting, now, lasted) = (Waiting::default(), StoredTime(1_000_000), Duration::from_secs(900));
-    waiting.observe(vec![failing.clone()], 1000, |_| Absence::Recovered);
-    let (time, outcome) = (now - lasted..now, Outcome::GoesOn);
-    let earlier = Earlier { alert: failing.clone(), time, lasted, status_lasted: lasted, outcome };
-    waiting.tracker.take_over(vec![earlier], &Timeline::default(), now, AFTER);
-    let mut messages = Vec::new();
-    for second in 1000..1200 {
-        waiting.observe(Vec::from_iter((second < 1100).then(|| failing.clone())), second, |_| Absence::Recovered);
-        messages.extend(waiting.advance(second));
-    }
-    let [(1000, Firing, _), (_, Resolved, ends)] = &messages[..] else { panic!("{messages:?}") };
-    assert_eq!(ends[0].lasted(), Some(999));
 }
 
 #[test]
@@ -160,34 +143,30 @@ fn a_check_that_waits_for_its_first_result_has_its_time_however_short_after_is()
     assert_eq!([20, 50].map(first_due), [None, Some(30)]);
 }
 
-#[test]
-fn the_wait_for_an_agent_after_a_restore_is_no_outage() {
-    let durations = [true, false].map(|stays_rolled_back| {
-        let mut waiting = Waiting::default();
-        let messages = (0..200).flat_map(|second| {
-            let absence = if second < 130 { Absence::Unknown } else { Absence::Recovered };
-            let gone = Gone { absence, since: None, is_undated: second < 130 || stays_rolled_back };
-            let present = Vec::from_iter((second < 40).then(|| alert("a", true)));
-            waiting.tracker.observe(present, UnixTime(second * 1000), |_| gone);
-            waiting.advance(second)
-        });
-        Vec::from_iter(messages.filter(|it| it.1 == Resolved).map(|it| it.2[0].lasted()))
+/// Returns the duration of a failure from second 40 to 140, if the clock steps by `step` seconds in second `steps_at`.
+fn duration_with_step(step: i64, steps_at: u64, silenced_until: u64) -> Option<u64> {
+    let clock = |second: u64| {
+        let ahead = if second >= steps_at { step } else { 0 };
+        UnixTime((10_000 + second).saturating_add_signed(ahead) * 1000)
+    };
+    let mut tracker = Tracker::default();
+    let mut ends = (0..200).flat_map(|second| {
+        let failing = Alert { since: clock(40), is_silenced: second < silenced_until, ..alert("a", true) };
+        let present = Vec::from_iter((40..140).contains(&second).then_some(failing));
+        tracker.observe(present, clock(second), |_| Absence::Recovered);
+        tracker.advance(Now { elapsed: Elapsed(second * 1000), unix: clock(second) }, AFTER).ends
     });
-    assert_eq!(durations, [[None], [Some(129)]]);
+    ends.next().unwrap().lasted()
 }
 
 #[test]
-fn the_duration_of_an_alert_does_not_follow_a_step_of_the_clock() {
-    let mut tracker = Tracker::default();
-    let ends = (0..200).flat_map(|second| {
-        let unix = UnixTime(second * 1000 + if second >= 50 { 1_800_000_000_000 } else { 0 });
-        tracker.observe(Vec::from_iter((second < 100).then(|| alert("a", true))), unix, |_| Absence::Recovered);
-        tracker.advance(Now { elapsed: Elapsed(second * 1000), unix }, AFTER).ends
-    });
-    assert_eq!(
-        ends.map(|alert| (alert.lasted().unwrap(), alert.since.0)).collect::<Vec<_>>(),
-        [(99, 1_800_000_000_000)]
-    );
+fn a_problem_has_no_duration_if_the_clock_steps_during_it() {
+    for step in [3600, -3600] {
+        assert_eq!(duration_with_step(step, 39, 0), Some(100), "before it");
+        assert_eq!(duration_with_step(step, 41, 0), None, "before its alert");
+        assert_eq!(duration_with_step(step, 100, 0), None, "during its alert");
+        assert_eq!(duration_with_step(step, 50, 60), None, "during its silence");
+    }
 }
 
 #[test]
@@ -290,7 +269,7 @@ fn a_silence_holds_alerts_back_and_a_problem_that_outlasts_it_is_reported() {
             .collect()
     };
     assert_eq!(messages(10..200, 20..300), []);
-    assert_eq!(messages(10..400, 0..300), [(330, Firing, false, 0), (409, Resolved, false, 389)]);
-    assert_eq!(messages(10..200, 100..300), [(40, Firing, false, 0), (209, Resolved, false, 189)]);
+    assert_eq!(messages(10..400, 0..300), [(330, Firing, false, 0), (409, Resolved, false, 390)]);
+    assert_eq!(messages(10..200, 100..300), [(40, Firing, false, 0), (209, Resolved, false, 190)]);
     assert_eq!(messages(10..400, 100..300)[..2], [(40, Firing, false, 0), (300, Firing, false, 0)]);
 }

@@ -20,6 +20,16 @@ pub const SERVERS: usize = 3;
 #[derive(Clone, Default)]
 pub struct Network(Arc<Mutex<Shared>>);
 
+/// What a server can know about its clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClockPast {
+    #[default]
+    Steady,
+    SteppedInLastMinute,
+    /// It has seen no step.
+    WrongSinceStart,
+}
+
 #[derive(Default)]
 struct Shared {
     /// The true Unix time.
@@ -40,6 +50,8 @@ struct Machine {
     applied: usize,
     /// How far its clock is ahead, in milliseconds.
     ahead: i64,
+    /// The true time of the last step of its clock, unless its server has restarted since.
+    stepped: Option<u64>,
     is_paused: bool,
     /// The term that it knows, and whether it believes that it leads.
     term: u64,
@@ -142,8 +154,20 @@ impl Network {
         self.lock().machines[id].ahead
     }
 
+    pub fn clock_past(&self, id: usize) -> ClockPast {
+        let shared = self.lock();
+        let machine = &shared.machines[id];
+        match machine.stepped {
+            None if machine.ahead != 0 => ClockPast::WrongSinceStart,
+            Some(time) if shared.time <= time + 60_000 => ClockPast::SteppedInLastMinute,
+            _ => ClockPast::Steady,
+        }
+    }
+
     pub fn set_clock(&self, id: usize, ahead: i64) {
-        self.lock().machines[id].ahead = ahead;
+        let mut shared = self.lock();
+        shared.machines[id].ahead = ahead;
+        shared.machines[id].stepped = Some(shared.time);
     }
 
     pub fn store(&self, id: usize) -> Arc<Store> {
@@ -155,6 +179,7 @@ impl Network {
         let machine = &mut self.lock().machines[id];
         machine.store = store;
         machine.is_leader = false;
+        machine.stepped = None;
     }
 
     /// Writes for a client. There must be a leader.

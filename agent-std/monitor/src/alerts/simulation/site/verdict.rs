@@ -1,7 +1,7 @@
 //! Compares the history and the receiver's messages with what has happened. Nothing here calls the product's rules.
 //!
-//! Each allowance quotes the sentence that permits it, from `docs/reference/history.md` or `alerts.md`, and only holds for the
-//! time of its fault.
+//! Quotations are from `docs/reference/history.md` and `alerts.md`. Each allowance only holds for the time of its fault, and may be
+//! narrower than the manual.
 
 mod history;
 mod messages;
@@ -15,7 +15,7 @@ use agent_store::state::State;
 
 use super::{
     EPOCH, SERVERS, TICK,
-    consensus::Network,
+    consensus::{ClockPast, Network},
     faults::Disturbance,
     workload::{Node, Outage, SERVICES, Workload},
 };
@@ -33,6 +33,7 @@ struct Tick {
     has_elected: bool,
     /// How far the clock of the latest leader is ahead, in milliseconds.
     clock_error: i64,
+    clock_past: ClockPast,
     disturbance: Option<Disturbance>,
     is_receiver_well: bool,
 }
@@ -55,13 +56,15 @@ impl Observations {
         is_receiver_well: bool,
     ) {
         let has_leader = network.leader().is_some();
-        let former_error = self.ticks.last().map_or(0, |tick| tick.clock_error);
-        let clock_error = network.elected().map_or(former_error, |id| network.clock_error(id));
+        let former = self.ticks.last().map(|tick| (tick.clock_error, tick.clock_past)).unwrap_or_default();
+        let of_leader = |id| (network.clock_error(id), network.clock_past(id));
+        let (clock_error, clock_past) = network.elected().map_or(former, of_leader);
         self.ticks.push(Tick {
             nodes: workload.nodes,
             has_leader,
             has_elected: network.elected().is_some(),
             clock_error,
+            clock_past,
             disturbance,
             is_receiver_well,
         });

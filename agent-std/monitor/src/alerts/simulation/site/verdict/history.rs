@@ -58,7 +58,7 @@ impl Observations {
         for (time, _) in self.stretches.values() {
             recording.is_seen[(time / TICK) as usize] = true;
         }
-        // "A wrong clock can also move right times that are shorter than its own."
+        // "The present clock wins, and after it the clocks that have recorded for longest."
         assert!(moved <= wrong, "{wrong} ms with a wrong clock have moved {moved} ms with a right one");
         recording
     }
@@ -119,7 +119,7 @@ impl Observations {
         }
     }
 
-    /// "If the clock steps twice within a second, the changes in between may be dated up to a second too early."
+    /// The recorder reads the clock once a second, so it cannot date a change between two steps in that second.
     fn has_two_steps_near(&self, at: usize) -> bool {
         let near = self.during(at.saturating_sub(SECOND + 1)..at + SECOND + 1);
         near.windows(2).filter(|pair| pair[0].clock_error != pair[1].clock_error).count() >= 2

@@ -7,6 +7,7 @@ use agent_health::{ProblemKind, Severity};
 use super::{
     super::{
         EPOCH, TICK,
+        consensus::ClockPast,
         faults::{Disturbance, LONGEST_WRONG_CLOCK},
         workload::{ALWAYS_SILENCED, DISK, Instance, LONG_SILENCE_END, Node, Outage, SERVICES, name},
     },
@@ -136,7 +137,7 @@ impl Observations {
     }
 
     /// Whether the message about a loss has waited for these ticks, in which its service had a silence and an instance. The alert
-    /// fires again after the silence, and "that message replaces an unsent one".
+    /// fires again after the silence, and the backlog only has one beginning of each alert.
     fn is_loss_replaced(&self, node: &str, ticks: Range<usize>) -> bool {
         // Held beginnings are released together, so the loss had to be sent with any other one that is not a retry.
         if self
@@ -163,7 +164,7 @@ impl Observations {
         let mut recorded = 0;
         outage.clone().find(|at| {
             recorded += usize::from(recording.is_seen[*at] && self.ticks[*at].has_leader);
-            // "It may not count if a leader's clock is wrong meanwhile, or was wrong just before."
+            // "Around a wrong clock, … an alert may be early or late": only the recorded time counts then.
             recorded > after + PRECISION
                 || (at - outage.start >= after + PRECISION && !has_wrong_clock && is_confirmed(*at))
         })
@@ -176,27 +177,37 @@ impl Observations {
         let has_one_gap = ticks.iter().all(|tick| matches!(tick.disturbance, None | Some(Disturbance::AllKilled)));
         let uncounted = if has_one_gap { ticks.iter().rev().take_while(|tick| !tick.has_elected).count() } else { 0 };
         let is_short = outage.len() - uncounted + PRECISION < after;
-        // "A new leader whose clock is ahead reports failures early."
+        // "Around a wrong clock, … an alert may be early or late".
         !is_short || self.has_wrong_clock(outage.start..outage.end + PRECISION) || self.alerts_of(node).next().is_none()
     }
 
-    /// Whether no end of the only outage of a node comes too early, and each has its duration.
+    /// Whether no end of the only outage of a node comes too early, and each has the right duration or a reason for none.
     fn are_ends_right(&self, node: &str, outage: &Range<usize>) -> bool {
+        let exact = outage.len().saturating_sub(SECOND + PRECISION)..=outage.len() + PRECISION;
         let mut ends = self.alerts_of(node).filter(|(_, topic, _)| topic.status() == Status::Resolved);
         ends.all(|(at, _, alert)| {
-            let ticks = alert.lasted().unwrap_or(0) as usize * SECOND;
-            let is_exact =
-                (outage.len().saturating_sub(SECOND + PRECISION)..=outage.len() + PRECISION).contains(&ticks);
-            at >= outage.end && (is_exact || self.may_be_moved(outage.start..at))
+            // A leader notices a step or its election within a second.
+            let time = outage.start.saturating_sub(PRECISION)..at + 1;
+            let has_clock = |past| self.during(time.clone()).iter().any(|tick| tick.clock_past == past);
+            let is_right = match alert.lasted() {
+                // "A clock that is set while its server is stopped can make a duration wrong."
+                Some(seconds) => exact.contains(&(seconds as usize * SECOND)) || has_clock(ClockPast::WrongSinceStart),
+                None if self.has_wrong_clock(time.clone()) => true,
+                // A step also counts "in the minute before a change of leader".
+                None => self.has_election(time.clone()) && has_clock(ClockPast::SteppedInLastMinute),
+            };
+            at >= outage.end && is_right
         })
     }
 
-    /// "After a change of leader, the duration comes from the history", in which "a wrong clock can also move right times that are
-    /// shorter than its own".
+    /// Whether a new leader has read these ticks from a history in which a wrong clock may have moved them.
     fn may_be_moved(&self, ticks: Range<usize>) -> bool {
         let movable_from = ticks.start.saturating_sub(LONGEST_WRONG_CLOCK as usize * SECOND);
-        self.has_wrong_clock(movable_from..ticks.end)
-            && self.during(ticks).iter().any(|tick| tick.disturbance == Some(Disturbance::Election))
+        self.has_wrong_clock(movable_from..ticks.end) && self.has_election(ticks)
+    }
+
+    fn has_election(&self, ticks: Range<usize>) -> bool {
+        self.during(ticks).iter().any(|tick| tick.disturbance == Some(Disturbance::Election))
     }
 
     fn can_deliver(&self, at: usize) -> bool {
