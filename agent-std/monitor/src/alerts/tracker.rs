@@ -135,7 +135,7 @@ impl Tracker {
 
     /// Takes a disturbance that happens `now`.
     pub fn disturb(&mut self, now: UnixTime) {
-        self.entries.values_mut().for_each(Entry::drop_duration);
+        self.entries.values_mut().for_each(|entry| entry.drop_duration(now));
         self.disturbed = Some(now);
     }
 
@@ -206,7 +206,7 @@ impl Tracker {
         }
         self.entries.retain(|_, entry| {
             if self.disturbed.is_some_and(|disturbed| entry.alert.since <= disturbed) {
-                entry.drop_duration();
+                entry.drop_duration(now.unix);
             }
             entry.pass(time, now.unix, after);
             entry.matters(after)

@@ -10,10 +10,15 @@ mod handover;
 mod verdict;
 mod workload;
 
-use std::{sync::Arc, thread, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    thread,
+    time::Duration,
+};
 
 use agent_base::clock::{Elapsed, Now, UnixTime};
 use agent_config::AlertFormat;
+use agent_health::Finding;
 use agent_rpc::authorizer::AllowAll;
 use agent_server::{
     fake_consensus,
@@ -65,6 +70,8 @@ struct Site {
     network: Network,
     /// `None` while a server is down.
     processes: [Option<Process>; SERVERS],
+    /// What gossip says about the servers.
+    findings: Arc<Mutex<Vec<Finding>>>,
     receiver: Receiver,
     seen: Observations,
 }
@@ -79,6 +86,7 @@ impl Site {
             style: Style { format: AlertFormat::Json, datacenter: "dc1".into(), ui: None },
             network: Network::default(),
             processes: Default::default(),
+            findings: Arc::default(),
             receiver: Receiver::new(AlertFormat::Json),
             seen: Observations::default(),
         };
@@ -95,7 +103,9 @@ impl Site {
         self.network.replace_store(id, Arc::clone(&store));
         let consensus = Arc::new(Seat { network: self.network.clone(), id });
         let config = fake_consensus::beside(&fake_consensus::server().0, Arc::new(AllowAll));
-        let server = Server::new(ServerConfig { store, consensus, ..config });
+        let findings = Arc::clone(&self.findings);
+        let findings = Arc::new(move || findings.lock().unwrap().clone());
+        let server = Server::new(ServerConfig { store, consensus, findings, ..config });
         self.processes[id] = Some(Process {
             recorder: Recorder::new(server.clone()),
             alerts: ClusterAlerts::new(server.clone()),

@@ -149,11 +149,15 @@ impl Entry {
         }
     }
 
-    /// Its end gets no duration.
-    pub fn drop_duration(&mut self) {
-        self.alert.is_untimed = true;
+    /// Its end gets no duration. If the clock has stepped back, its beginning must not stay in the future.
+    pub fn drop_duration(&mut self, now: UnixTime) {
+        let mark = |alert: &mut Alert| {
+            alert.is_untimed = true;
+            alert.since = alert.since.min(now);
+        };
+        mark(&mut self.alert);
         if let Some(reported) = self.reported_mut() {
-            reported.is_untimed = true;
+            mark(reported);
         }
     }
 

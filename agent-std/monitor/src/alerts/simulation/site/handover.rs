@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use agent_base::model::{DeregisterRequest, RemovalReason, SnapshotRequest};
+use agent_health::{Finding, ProblemKind};
 use agent_store::state::{command::Command, history::Scope};
 use serde_json::json;
 
@@ -82,6 +83,36 @@ async fn a_check_that_is_removed_just_before_a_crash_has_not_failed_in_the_gap()
         change_leader(&mut site, first_pass).await;
         assert_eq!(durations(site).await, [18, 18], "first pass at {first_pass}");
     }
+}
+
+/// Returns the duration of a failure that the next leader ends at 40 s.
+async fn duration_after_election(mut site: Site) -> Option<u64> {
+    change_leader(&mut site, 32_000).await;
+    run_until(&mut site, 1, 40_000).await;
+    set_check(&site, "passing");
+    run_until(&mut site, 1, 60_000).await;
+    let mut alerts = site.seen.messages.iter().flat_map(|(_, message)| &message.alerts);
+    let end = alerts.rfind(|alert| alert.check == "disk").unwrap();
+    assert!(end.end().is_some(), "{end:?}");
+    end.lasted()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_duration_survives_an_election_unless_the_new_clock_is_behind() {
+    assert_eq!(duration_after_election(site_with_failure().await).await, Some(38));
+    let site = site_with_failure().await;
+    site.network.set_clock(1, -35_000);
+    assert_eq!(duration_after_election(site).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_leader_knows_that_a_disk_was_full() {
+    let mut site = site_with_failure().await;
+    site.findings.lock().unwrap().push(Finding::new(ProblemKind::Disk, "s1", "full"));
+    run_until(&mut site, 0, 22_000).await;
+    site.findings.lock().unwrap().clear();
+    run_until(&mut site, 0, 24_000).await;
+    assert_eq!(duration_after_election(site).await, None);
 }
 
 /// Returns a site at 20 s that has just restored a snapshot. In it, a check fails that has no alert and has recovered since.
