@@ -29,13 +29,19 @@ const PROBE_BYTES: usize = 1000;
 pub fn start(builder: Builder<'_>) -> Result<(Cluster, Board)> {
     // Most pauses and cuts outlast this election timeout of 2 to 4 s.
     let settings = json!({"log_level": "info", "performance": {"raft_multiplier": 2}});
-    let named = builder.settings(settings).settings_of(|_, host| json!({"node_name": format!("s{host}")}));
+    let machine = |name: &str| json!({"node_name": name, "services": [{"name": service_of(name)}]});
+    let named = builder.settings(settings).settings_of(move |_, host| machine(&format!("s{host}")));
     let mut cluster = named.cuttable().clocks().start()?;
     for name in [APP, NAS] {
-        cluster.add_client(Program::Lictor, &json!({"node_name": name}))?;
+        cluster.add_client(Program::Lictor, &machine(name))?;
     }
     let board = cluster.add_board(&LM3S6965EVB, BOARD)?;
     Ok((cluster, board))
+}
+
+/// The service that only this server or client has.
+pub fn service_of(node: &str) -> String {
+    format!("share-{node}")
 }
 
 /// Waits until all nodes are healthy, and only then enables alerts, so that a slow start causes none.

@@ -62,13 +62,16 @@ impl Run<'_> {
     /// A node has failed if it "is unreachable" (alerts.md) for the majority of the servers.
     fn doubt_unreachable(&mut self, victims: &[usize], cut: &Span) {
         let hosts: Vec<u8> = victims.iter().map(|at| self.cluster.servers[*at].host).collect();
-        let is_majority = victims.len() > self.cluster.servers.len() / 2;
-        let (inside, outside): (Vec<_>, Vec<_>) = self.cluster.agents().partition(|agent| hosts.contains(&agent.host));
-        let unreachable = if is_majority { outside } else { inside };
-        for agent in unreachable {
-            self.truth.doubt(&Subject::node(&agent.name), cut.clone());
+        let servers = self.cluster.servers.len();
+        let has_majority_inside = victims.len() > servers / 2;
+        let has_majority_outside = servers - victims.len() > servers / 2;
+        for agent in self.cluster.agents() {
+            let has_majority = if hosts.contains(&agent.host) { has_majority_inside } else { has_majority_outside };
+            if !has_majority {
+                self.truth.doubt(&Subject::node(&agent.name), cut.clone());
+            }
         }
-        if is_majority {
+        if !has_majority_outside {
             self.truth.doubt(&Subject::node(BOARD), cut.clone());
         }
     }

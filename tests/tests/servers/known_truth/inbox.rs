@@ -3,14 +3,12 @@
 use std::{collections::BTreeSet, fmt, time::Duration};
 
 use agent_tests::{
-    Result,
-    http::{Client, list, text},
+    http::{list, text},
     receiver::Receiver,
 };
 use serde_json::Value;
 
 use super::{
-    margins::RESOLUTION,
     subject::Subject,
     truth::{NEVER, Span, Time, Truth},
 };
@@ -37,20 +35,15 @@ pub struct Alert {
     pub open: Span,
     /// When it first fired with `removed`.
     pub lost: Option<Time>,
-    /// The duration in its `resolved`.
+    /// Whether a `resolved` has ended it, and not a reset.
+    pub is_resolved: bool,
+    /// The duration in that message.
     pub duration: Option<Duration>,
-    /// The history just after its `resolved`, and when that was read. A restore may replace the history later.
-    pub history: Option<(Time, Vec<Value>)>,
-    service: String,
 }
 
 impl Alert {
     pub fn is_about(&self, subject: &Subject) -> bool {
         subject.matches(&self.key.kind, &self.key.node, &self.key.check)
-    }
-
-    fn lacks_history(&self) -> bool {
-        self.duration.is_some() && self.history.is_none()
     }
 }
 
@@ -80,30 +73,9 @@ impl Inbox {
         }
     }
 
-    /// Reads the history of the alerts that were resolved, once a leader has had the time to write it.
-    pub fn read_histories(&mut self, truth: &Truth, leader: &Client) -> Result<()> {
-        let now = truth.now();
-        for alert in self.alerts.iter_mut().filter(|alert| alert.lacks_history()) {
-            if now < truth.after_working(alert.open.end, RESOLUTION) {
-                continue;
-            }
-            let query = match alert.lost {
-                Some(_) => format!("?service={}", alert.service),
-                None => "?limit=5000".to_owned(),
-            };
-            let history = leader.get(&format!("/v1/health/history{query}"))?;
-            alert.history = Some((now, list(&history["Entries"]).to_vec()));
-        }
-        Ok(())
-    }
-
-    pub fn has_all_histories(&self) -> bool {
-        !self.alerts.iter().any(Alert::lacks_history)
-    }
-
     /// Whether the problem of an open alert was resolved before.
     pub fn has_returned(&self, alert: &Alert) -> bool {
-        self.alerts.iter().any(|other| other.key == alert.key && other.duration.is_some())
+        self.alerts.iter().any(|other| other.key == alert.key && other.is_resolved)
     }
 
     pub fn about(&self, subject: &Subject) -> impl Iterator<Item = &Alert> {
@@ -126,13 +98,13 @@ impl Inbox {
         let known = self.alerts.iter().position(|alert| alert.key == key && alert.open.end == NEVER);
         let at = known.unwrap_or(self.alerts.len());
         if known.is_none() {
-            let service = text(entry, "service").to_owned();
-            self.alerts.push(Alert { key, open: time..NEVER, lost: None, duration: None, history: None, service });
+            self.alerts.push(Alert { key, open: time..NEVER, lost: None, is_resolved: false, duration: None });
         }
         let alert = &mut self.alerts[at];
         if status == "resolved" {
             alert.open.end = time;
-            alert.duration = Some(Duration::from_secs(entry["duration"].as_u64().unwrap_or(0)));
+            alert.is_resolved = true;
+            alert.duration = entry["duration"].as_u64().map(Duration::from_secs);
         } else if entry["removed"] == true {
             alert.lost.get_or_insert(time);
         }

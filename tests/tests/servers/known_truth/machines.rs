@@ -1,4 +1,4 @@
-//! Switches a client and the board off and on, and heats the board's sensor.
+//! Switches a client and the board off and on, heats the board's sensor, and kills a server for good.
 
 use agent_tests::Result;
 
@@ -59,6 +59,14 @@ impl Run<'_> {
             Change::Sensor => self.board.set_sensor(HOT),
         }
         self.truth.fail(&subject);
+        Ok(())
+    }
+
+    /// Kills the server at this position, and takes it out of the cluster, so that no fault starts it again.
+    pub fn kill_for_good(&mut self, at: usize) -> Result<()> {
+        let server = self.dead_server.insert(self.cluster.servers.remove(at));
+        server.kill()?;
+        self.truth.fail(&Subject::node(&server.name));
         Ok(())
     }
 

@@ -26,10 +26,6 @@ pub const RESOLUTION: Duration = Duration::from_secs(2);
 pub const BATCH: Duration = AFTER.saturating_mul(4);
 /// A problem that returns "must then be gone for 1 min to resolve, and for 10 min on later returns" (alerts.md).
 pub const FLAPPING: Duration = AFTER.saturating_mul(20);
-/// A gap in the history "begins up to 3 s before a leader fails" (history.md).
-pub const GAP: Duration = Duration::from_secs(3);
-/// A probe gets its time up to this long after it has read the catalog.
-pub const PROBE_DELAY: Duration = Duration::from_millis(500);
 /// "Gossip needs another 5–30 s to detect a failed node" (alerts.md).
 const GOSSIP: Duration = Duration::from_secs(30);
 /// "A node that has not rejoined 10 s after the leader's start is marked critical" (servers.md).
@@ -130,7 +126,8 @@ fn undisturbed(truth: &Truth, subject: &Subject, start: Time, delay: Duration) -
 fn disturbances(truth: &Truth, subject: &Subject) -> Vec<Span> {
     let mut spans: Vec<Span> = truth.faults_of(&Fault::INTERRUPTIONS).collect();
     if subject.source == Source::Agent {
-        spans.extend(truth.outages_of(&Subject::node(&subject.node)));
+        let node = Subject::node(&subject.node);
+        spans.extend(truth.outages_of(&node).chain(truth.doubts_of(&node)));
     }
     spans.sort_by_key(|span| span.start);
     spans

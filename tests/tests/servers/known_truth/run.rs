@@ -4,19 +4,22 @@ use std::{fs, time::Duration};
 
 use agent_tests::{
     Result,
-    cluster::{Builder, Cluster, START_TIMEOUT},
+    cluster::{Agent, Builder, Cluster, START_TIMEOUT},
     faults::{self, Event, Fault, Step, Workload},
     peers,
     qemu::Board,
     wait,
 };
+use serde_json::Value;
 
 use super::{
     cluster::{self, BOARD},
+    files::Files,
     inbox::Inbox,
     margins::{AFTER, BATCH, FLAPPING, RETRY, SYNC_AFTER_RESTORE},
     outages::Outages,
     schedule::Schedule,
+    statuses,
     subject::Source,
     truth::{Time, Truth},
     verdict::Verdict,
@@ -28,7 +31,9 @@ const END_TIMEOUT: Duration = RETRY.saturating_add(AFTER).saturating_add(BATCH);
 pub struct Run<'a> {
     pub cluster: Cluster,
     pub board: Board,
+    pub dead_server: Option<Agent>,
     pub outages: Outages,
+    files: Option<Files>,
     pub truth: Truth,
     pub inbox: Inbox,
     /// When the archive for the next restore was saved.
@@ -44,13 +49,19 @@ pub fn play(mut schedule: Schedule, mut builder: Builder<'_>) -> Result<()> {
     if faults::can_fill_disks(&mut schedule.steps) {
         builder = builder.disks();
     }
-    let (cluster, board) = cluster::start(builder.servers(schedule.servers))?;
+    let (mut cluster, board) = cluster::start(builder.servers(schedule.servers))?;
+    let mut files = None;
+    if !schedule.restarts.is_empty() {
+        files = Some(Files::start(&mut cluster, schedule.restarts.clone())?);
+    }
     let outages = Outages::register(&schedule, &cluster)?;
     cluster::enable_alerts(&cluster)?;
     let mut run = Run {
         cluster,
         board,
+        dead_server: None,
         outages,
+        files,
         truth: Truth::new(),
         inbox: Inbox::default(),
         snapshot_time: Time::ZERO,
@@ -58,10 +69,14 @@ pub fn play(mut schedule: Schedule, mut builder: Builder<'_>) -> Result<()> {
         schedule: &schedule,
         leader: None,
     };
+    if let Some(files) = &run.files {
+        files.fail(&mut run.truth);
+    }
     if let Err(error) = faults::play(&mut run, &schedule.steps).and_then(|()| run.settle()) {
         run.violations.push(format!("the run has stopped: {error}"));
     }
     run.violations.extend(run.verdict().of_messages());
+    run.violations.extend(statuses::relapses(&run.truth));
     let (outages, alerts) = (run.truth.outages.len(), run.inbox.alerts.len());
     println!("{schedule}: {outages} outages and {alerts} alerts in {:.0?}", run.truth.now());
     if run.violations.is_empty() {
@@ -83,6 +98,9 @@ impl Workload for Run<'_> {
             self.truth.note(format!("  {error}"));
         }
         self.leader = leader.ok();
+        if let Some(files) = &mut self.files {
+            files.advance(&mut self.cluster.clients, &mut self.truth)?;
+        }
         let app = &self.cluster.clients[0].http;
         self.outages.advance(Source::Servers, app, &self.inbox, &mut self.truth)?;
         self.outages.advance(Source::Agent, app, &self.inbox, &mut self.truth)
@@ -91,6 +109,11 @@ impl Workload for Run<'_> {
     fn before(&mut self, number: usize, step: &Step) -> Result<()> {
         if let Some(change) = self.schedule.work[number].change {
             self.toggle(change)?;
+        }
+        if let Some(victim) = self.schedule.work[number].death {
+            let leader = self.wait_for_leader()?;
+            self.kill_for_good((leader + victim) % self.cluster.servers.len())?;
+            self.leader = None;
         }
         self.outages.begin_step(self.truth.now(), number);
         self.pass(step.lead)
@@ -113,8 +136,9 @@ impl Workload for Run<'_> {
 impl Run<'_> {
     /// Waits until the open alerts and `lictor status` show what is dead.
     fn settle(&mut self) -> Result<()> {
-        let is_settled =
-            |run: &Run| run.outages.is_done() && run.inbox.has_all_histories() && run.verdict().of_end().is_empty();
+        let is_settled = |run: &Run| {
+            run.outages.is_done() && run.files.as_ref().is_none_or(Files::is_done) && run.verdict().of_end().is_empty()
+        };
         self.pass_until(END_TIMEOUT, is_settled)?;
         if self.truth.faults_of(&[Fault::Restore]).next().is_some() {
             self.pass_until(SYNC_AFTER_RESTORE - RETRY, is_settled)?;
@@ -123,9 +147,12 @@ impl Run<'_> {
             self.pass_until(FLAPPING, is_settled)?;
         }
         self.violations.extend(self.verdict().of_end());
-        let leader = self.wait_for_leader()?;
-        let status = self.cluster.servers[leader].cli().json("status -format=json")?;
-        self.violations.extend(self.verdict().of_status(&status));
+        self.wait_for_leader()?;
+        self.violations.extend(statuses::hidden_failures(&self.truth, &self.status()?));
+        // A recovery that was too early for an alert may still be on its way to the catalog.
+        let invented = |run: &Run| run.status().map(|status| statuses::invented_failures(&run.truth, &status));
+        self.pass_until(RETRY, |run| invented(run).is_ok_and(|violations| violations.is_empty()))?;
+        self.violations.extend(invented(self)?);
         wait::check(self.outages.is_done(), || "a service still waits for its loss, or for the alert about it".into())
     }
 
@@ -138,8 +165,11 @@ impl Run<'_> {
             self.truth.note_election(&leader.name);
         }
         self.outages.advance(Source::CatalogApi, &leader.http, &self.inbox, &mut self.truth)?;
-        self.inbox.read_histories(&self.truth, &leader.http)?;
         Ok(at)
+    }
+
+    fn status(&self) -> Result<Value> {
+        self.cluster.server().cli().json("status -format=json")
     }
 
     fn verdict(&self) -> Verdict<'_> {
@@ -158,7 +188,9 @@ impl Run<'_> {
         let folder = peers::root().join("target/known-truth").join(name);
         println!("{schedule}, with logs in {}:\n{timeline}", folder.display());
         fs::create_dir_all(&folder)?;
-        self.cluster.agents().try_for_each(|agent| fs::write(folder.join(&agent.name), agent.log()))?;
+        for agent in self.cluster.agents().chain(&self.dead_server) {
+            fs::write(folder.join(&agent.name), agent.log())?;
+        }
         fs::write(folder.join(BOARD), self.board.log())?;
         Ok(fs::write(folder.join("timeline"), timeline)?)
     }

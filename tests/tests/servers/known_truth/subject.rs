@@ -1,4 +1,4 @@
-//! Something that can fail, and its name in alerts, the history and `lictor status`.
+//! Something that can fail, and its name in alerts and `lictor status`.
 
 use std::fmt;
 
@@ -32,7 +32,7 @@ impl Subject {
         Subject { source, node: node.to_owned(), check: check.to_owned() }
     }
 
-    /// Whether an alert or an entry of the history with these fields is about this subject.
+    /// Whether an alert with these fields is about this subject.
     pub fn matches(&self, kind: &str, node: &str, check: &str) -> bool {
         if self.source == Source::Gossip {
             return kind == "failed" && node == self.node;
@@ -40,13 +40,8 @@ impl Subject {
         kind == "check" && node == self.node && check == self.check
     }
 
-    /// Whether the JSON of `lictor status` has a critical problem for this subject.
-    pub fn is_critical_in(&self, status: &Value) -> bool {
-        let problems = list(&status["Overview"]["Problems"]);
-        problems.iter().any(|problem| problem["Status"] == "critical" && self.is_part_of(problem))
-    }
-
-    fn is_part_of(&self, problem: &Value) -> bool {
+    /// Whether a problem of `lictor status` is about this subject.
+    pub fn is_part_of(&self, problem: &Value) -> bool {
         if self.source == Source::Gossip {
             return problem["Kind"] == "failed" && list(&problem["Nodes"]).iter().any(|node| *node == self.node);
         }
@@ -57,6 +52,11 @@ impl Subject {
         names.extend(list(&problem["Services"]).iter().map(|service| text(service, "Name")));
         names.contains(&self.check.as_str())
     }
+}
+
+/// Returns the critical problems in the JSON of `lictor status`.
+pub fn critical_problems(status: &Value) -> impl Iterator<Item = &Value> {
+    list(&status["Overview"]["Problems"]).iter().filter(|problem| problem["Status"] == "critical")
 }
 
 impl fmt::Display for Subject {

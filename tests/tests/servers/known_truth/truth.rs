@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     ops::Range,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use agent_tests::{
@@ -44,11 +44,17 @@ pub struct Probe {
     worked: Duration,
     /// The critical checks and those of missing lost services, as `NODE/ID`.
     critical: BTreeSet<String>,
+    /// The critical checks that have no result yet.
+    waiting: BTreeSet<String>,
 }
 
 impl Probe {
     pub fn shows_down(&self, subject: &Subject) -> bool {
         self.critical.contains(&format!("{}/{}", subject.node, subject.check))
+    }
+
+    pub fn shows_waiting(&self, subject: &Subject) -> bool {
+        self.waiting.contains(&format!("{}/{}", subject.node, subject.check))
     }
 }
 
@@ -114,6 +120,7 @@ impl Truth {
     pub fn add_probe(&mut self, checks: &Value, services: &Value) {
         let name = |row| format!("{}/{}", text(row, "Node"), text(row, "CheckID"));
         let mut critical: BTreeSet<String> = list(checks).iter().map(name).collect();
+        let waiting = list(checks).iter().filter(|check| check["Output"] == "").map(name).collect();
         for Outage { subject, .. } in &self.losses {
             if services.get(&subject.check).is_none() {
                 critical.insert(subject.to_string());
@@ -128,7 +135,7 @@ impl Truth {
         }
         let time = self.now();
         let worked = if time - previous <= PROBE_TIMEOUT { time - previous } else { Duration::ZERO };
-        self.probes.push(Probe { time, worked, critical });
+        self.probes.push(Probe { time, worked, critical, waiting });
     }
 
     /// Records that the leader has changed, so the time before the last probe was not all working leadership.
@@ -147,10 +154,9 @@ impl Truth {
         instant.saturating_duration_since(self.start)
     }
 
-    /// Converts a time of the history, in Unix milliseconds. One before the run becomes its start.
-    pub fn time_of_unix(&self, millis: u64) -> Time {
-        let start = SystemTime::now() - self.now();
-        (UNIX_EPOCH + Duration::from_millis(millis)).duration_since(start).unwrap_or_default()
+    /// Returns the subjects that have not recovered.
+    pub fn dead(&self) -> impl Iterator<Item = &Subject> {
+        self.outages.iter().filter(|outage| outage.span.end == NEVER).map(|outage| &outage.subject)
     }
 
     /// Returns each subject that has been down or in doubt.
