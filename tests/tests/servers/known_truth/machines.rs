@@ -67,6 +67,7 @@ impl Run<'_> {
         let server = self.dead_server.insert(self.cluster.servers.remove(at));
         server.kill()?;
         self.truth.fail(&Subject::node(&server.name));
+        self.truth.server_death = self.truth.now();
         Ok(())
     }
 

@@ -28,6 +28,8 @@ pub struct Truth {
     /// When services were gone because of `deregister_critical_service_after`.
     pub losses: Vec<Outage>,
     pub faults: Vec<(Fault, Span)>,
+    /// When a server has died for good.
+    pub server_death: Time,
     pub probes: Vec<Probe>,
     pub timeline: Vec<(Time, String)>,
 }
@@ -66,6 +68,7 @@ impl Truth {
             doubts: Vec::new(),
             losses: Vec::new(),
             faults: Vec::new(),
+            server_death: NEVER,
             probes: Vec::new(),
             timeline: Vec::new(),
         }

@@ -49,7 +49,7 @@ impl Verdict<'_> {
                 violations.push(format!("forgotten: {subject} is dead, and has no open alert"));
             }
         }
-        for alert in self.inbox.open() {
+        for alert in self.inbox.open().filter(|alert| !self.is_about_missing_voter(alert)) {
             // A dead node cannot report that its check has recovered.
             let node = Subject::node(&alert.key.node);
             if !self.truth.dead().any(|subject| alert.is_about(subject) || *subject == node) {
@@ -96,11 +96,17 @@ impl Verdict<'_> {
             _ => &[],
         };
         if self.continues_earlier(alert)
+            || self.is_about_missing_voter(alert)
             || self.truth.faults_of(causes).any(|fault| self.is_recent(&fault, alert.open.start))
         {
             return None;
         }
         Some(format!("false alert: {} at {:.1?} has no cause", alert.key, alert.open.start))
+    }
+
+    /// A server that has died for good leaves "fewer voters than `bootstrap_expect`" (alerts.md).
+    fn is_about_missing_voter(&self, alert: &Alert) -> bool {
+        alert.key.kind == "servers" && alert.key.node.is_empty() && self.truth.server_death < alert.open.end
     }
 
     /// Failures add up, because an alert is sent "even if no single failure lasts 30 s" (alerts.md).
