@@ -11,6 +11,7 @@ use agent_tests::{
 use serde_json::json;
 
 use super::{
+    margins::{AFTER, NOTICE},
     subject::{Source, Subject},
     truth::{NEVER, Time, Truth},
 };
@@ -101,8 +102,10 @@ impl Files {
         Ok(())
     }
 
-    pub fn is_done(&self) -> bool {
-        self.restarts.is_empty()
+    /// Whether the last restart has had the time to cause an alert.
+    pub fn is_done(&self, truth: &Truth) -> bool {
+        let mut doubts = truth.doubts.iter().filter(|doubt| doubt.subject == Subject::node(DESK));
+        self.restarts.is_empty() && doubts.all(|doubt| doubt.span.end + AFTER + NOTICE <= truth.now())
     }
 }
 

@@ -137,7 +137,9 @@ impl Run<'_> {
     /// Waits until the open alerts and `lictor status` show what is dead.
     fn settle(&mut self) -> Result<()> {
         let is_settled = |run: &Run| {
-            run.outages.is_done() && run.files.as_ref().is_none_or(Files::is_done) && run.verdict().of_end().is_empty()
+            run.outages.is_done()
+                && run.files.as_ref().is_none_or(|files| files.is_done(&run.truth))
+                && run.verdict().of_end().is_empty()
         };
         self.pass_until(END_TIMEOUT, is_settled)?;
         if self.truth.faults_of(&[Fault::Restore]).next().is_some() {
