@@ -257,10 +257,10 @@ impl Agent<'_> {
         let (seq, buffer) = self.session.request_buffer();
         let mut w = Writer::new(buffer);
         request::header_named(&mut w, seq, method);
-        #[cfg(feature = "sequence")]
+        #[cfg(feature = "ordering")]
         let arguments = w.len();
         emit(&mut w, &self.sync, &mut self.local);
-        #[cfg(feature = "sequence")]
+        #[cfg(feature = "ordering")]
         if let Some(run) = self.run
             && matches!(task, Task::Sync(Call::Node | Call::Push(_) | Call::Drop(_)))
             && self.channel.is_off()

@@ -136,7 +136,7 @@ pub struct Agent<'m> {
     start: Start,
     extra_meta: ExtraMeta,
     /// See [`Agent::number_writes`].
-    #[cfg(feature = "sequence")]
+    #[cfg(feature = "ordering")]
     run: Option<core::num::NonZeroU32>,
 }
 
@@ -234,7 +234,7 @@ impl<'m> Agent<'m> {
             control: Control::IDLE,
             start: Start::EMPTY,
             extra_meta: ExtraMeta::NONE,
-            #[cfg(feature = "sequence")]
+            #[cfg(feature = "ordering")]
             run: None,
             node: NodeSettings::new(config),
             config,
@@ -451,7 +451,7 @@ impl<'m> Agent<'m> {
 
     /// Numbers the writes to the catalog, so that Lictor's servers drop one that arrives after a later one (rpc.md §7).
     /// `run` must be a new random number at every start. It has no effect on an agent that uses the channel.
-    #[cfg(feature = "sequence")]
+    #[cfg(feature = "ordering")]
     pub fn number_writes(&mut self, run: core::num::NonZeroU32) {
         self.run = Some(run);
     }

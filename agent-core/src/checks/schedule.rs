@@ -72,6 +72,8 @@ impl CheckRun<'_, '_> {
         let is_running = self.local.is_running(self.index);
         let Some(slot) = self.local.live_check(self.index) else { return };
         let is_first = (slot.good, slot.bad) == (0, 0);
+        #[cfg(feature = "ordering")]
+        let is_confirmed = slot.is_presumed_healthy() && health != Health::Critical;
         // Programs often register a service shortly before it answers, so a failed first run is soon repeated.
         let is_retried = is_first && health == Health::Critical;
         // Checks that were started together must not stay in step.
@@ -95,6 +97,10 @@ impl CheckRun<'_, '_> {
         let counts = *runs >= enough;
         if counts || (1..=slot.bad).contains(&slot.failures_before_warning) {
             self.report(if counts { health } else { Health::Warning }, output);
+        }
+        #[cfg(feature = "ordering")]
+        if is_confirmed {
+            self.local.send_first_result(self.index);
         }
         self.local.schedule(self.index, due);
     }

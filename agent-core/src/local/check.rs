@@ -85,6 +85,15 @@ pub struct CheckSlot {
     pub(crate) is_hastened: bool,
 }
 
+#[cfg(feature = "ordering")]
+impl CheckSlot {
+    /// Whether it only counts as healthy because of its initial status, until a run decides.
+    pub(crate) fn is_presumed_healthy(&self) -> bool {
+        let runs = !matches!(self.check_type, CheckType::Static | CheckType::Ttl);
+        runs && self.health != Health::Critical && self.good == 0 && self.output_len == 0
+    }
+}
+
 /// Flag in `hops`: a redirect has changed the request to GET.
 pub(crate) const AS_GET: u8 = 0x80;
 

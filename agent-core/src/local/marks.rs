@@ -66,6 +66,9 @@ impl Local<'_> {
             // Other tags may stay if overriding is enabled, and a deferred output may differ.
             false => (overrides || slot.flags & flag::DEFERRED != 0) && ours.fields == digest.fields,
         };
+        // The catalog has a result from before the start, which may be a failure.
+        #[cfg(feature = "ordering")]
+        let same = same || self.is_presumed_healthy(key);
         // A follower's answer may be older than our last write, so it does not prove that a change needs no call.
         let must_be_sent = slot.flags & flag::STALE != 0 || (has_written && slot.marks() & flag::PENDING != 0);
         let same = same && slot.is_live() && !must_be_sent;
@@ -76,6 +79,19 @@ impl Local<'_> {
         } else {
             self.change(key, flag::IN_SYNC, flag::SEEN);
         }
+    }
+
+    #[cfg(feature = "ordering")]
+    fn is_presumed_healthy(&self, key: Key) -> bool {
+        key & CHECK != 0
+            && self.slots.checks().get(usize::from(key & !CHECK)).is_some_and(|it| it.is_presumed_healthy())
+    }
+
+    /// Has the check in slot `index` sent, although its first result may equal its initial state. The catalog may have another.
+    #[cfg(feature = "ordering")]
+    pub(crate) fn send_first_result(&mut self, index: usize) {
+        self.change(CHECK | index as Key, flag::IN_SYNC | flag::SENT, 0);
+        self.touched();
     }
 
     /// Both reads are done: entries that they did not contain are not in the catalog.

@@ -271,7 +271,7 @@ impl<'a> Writer<'a> {
 
     /// Raises the number of entries of the short map that begins at the offset `at`. Returns false if there is none, or if
     /// its head cannot count more.
-    #[cfg(feature = "sequence")]
+    #[cfg(feature = "ordering")]
     pub(crate) fn count_one_more(&mut self, at: usize) -> bool {
         let Some(head @ 0x80..=0x8e) = self.out.get_mut(at) else { return false };
         *head += 1;

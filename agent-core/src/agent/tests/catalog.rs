@@ -281,7 +281,7 @@ fn denials_cause_at_most_one_full_sync_in_15_seconds() {
     assert_eq!(world.server.take_methods().iter().filter(|method| *method == "NodeChecks").count(), 3);
 }
 
-#[cfg(feature = "sequence")]
+#[cfg(feature = "ordering")]
 #[test]
 fn writes_are_numbered_in_their_order() {
     let mut world = World::board();
@@ -294,6 +294,27 @@ fn writes_are_numbered_in_their_order() {
     let numbers = Vec::from_iter(writes.map(|(_, args)| args["Sequence"].as_u64().unwrap()));
     assert!(numbers.len() == 2 && numbers.is_sorted_by(|first, next| first < next), "{numbers:?}");
     assert!(numbers.iter().all(|number| number >> 32 == 7));
+}
+
+#[cfg(feature = "ordering")]
+#[test]
+fn an_initial_status_does_not_replace_a_failure_from_before_the_start() {
+    let mut world = World::new(true);
+    let failure = serde_json::json!({"CheckID": "raid", "Name": "raid", "Status": "critical", "Output": "degraded"});
+    world.server.checks.insert("raid".into(), failure);
+    let rare = CheckKind::Host { interval: secs(1_000_000), timeout: secs(10), label: "script", key: 1 };
+    let raid = CheckDef { name: "raid", status: Health::Passing, ..check(rare) };
+    world.agent.command(world.now, Command::RegisterCheck(&raid)).unwrap();
+    world.meet_server();
+    world.run(secs(300));
+    assert_eq!(world.server.checks["raid"]["Status"], "critical");
+
+    world.agent.run_check_by(world.now, "raid", world.now);
+    world.pump();
+    let id = world.agent.check_id("raid").unwrap();
+    world.agent.handle_check(world.now, id, Health::Passing, "");
+    world.pump();
+    assert_eq!(world.server.checks["raid"]["Status"], "passing");
 }
 
 #[test]

@@ -119,7 +119,7 @@ pub(crate) fn deregister_because(w: &mut Writer<'_>, scope: &Scope<'_>, node: &s
 
 /// Adds the field `Sequence` to the arguments that begin at the offset `arguments`, if there is room for it. Only Lictor's servers
 /// read that, since 0.5.
-#[cfg(feature = "sequence")]
+#[cfg(feature = "ordering")]
 pub(crate) fn add_sequence(w: &mut Writer<'_>, arguments: usize, sequence: u64) {
     let field = |w: &mut Writer<'_>| {
         w.text("Sequence");
