@@ -119,7 +119,11 @@ impl Record {
         }
         let beginnings = self.queue.iter().filter(|batch| batch.status == Status::Firing);
         let queued: BTreeSet<_> = beginnings.flat_map(|batch| &batch.alerts).map(Alert::key).collect();
-        self.open.retain(|alert| alert.catalog_check() != Some(watched::CHECK) || queued.contains(&alert.key()));
+        // A snapshot is older than the result of its own backup, which may have ended a failure.
+        let is_outdated = |alert: &Alert| {
+            alert.catalog_check() == Some(watched::CHECK) || alert.kind == agent_health::ProblemKind::Backup
+        };
+        self.open.retain(|alert| !is_outdated(alert) || queued.contains(&alert.key()));
         self
     }
 
@@ -196,7 +200,7 @@ pub mod tests {
     }
 
     #[test]
-    fn only_confirmed_alerts_of_watched_hosts_are_dropped() {
+    fn only_confirmed_alerts_of_watched_hosts_and_backups_are_dropped() {
         let alert = |node: &str, check: &str| Alert {
             kind: agent_health::ProblemKind::Check,
             node: node.into(),
@@ -204,7 +208,8 @@ pub mod tests {
             ..Alert::default()
         };
         let queued = [alert("printer", watched::CHECK)];
-        let open = vec![alert("nas", watched::CHECK), queued[0].clone(), alert("db", "disk")];
+        let backup = Alert { kind: agent_health::ProblemKind::Backup, ..alert("server-1", "") };
+        let open = vec![alert("nas", watched::CHECK), queued[0].clone(), alert("db", "disk"), backup];
         let kept = Record::new(open, &[], &queued).after_restore(1).open;
         assert_eq!(Vec::from_iter(kept.iter().map(|alert| &alert.node)), ["printer", "db"]);
     }
