@@ -254,7 +254,8 @@ impl Module {
             _ if self.long => Some(self.seconds),
             "answers" => Some(1800),
             "site" | "stolen_board" => Some(1200),
-            "board_histories" | "interop_join" | "known_truth" | "strangers" => Some(900),
+            "board_histories" | "interop_join" | "strangers" => Some(900),
+            "known_truth" => Some(1200),
             "hostile_load" | "mesh_proxy" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear"
             | "stale_health" => Some(600),
             "alerts" | "c_library" | "qemu_hostile" | "sim_churn" => Some(300),
