@@ -127,6 +127,11 @@ impl Local<'_> {
         let mut after = None;
         while let Some(check) = self.slots.check_of(key + 1, after) {
             after = Some(check);
+            // The catalog's result stays until the first run, which sends the check.
+            #[cfg(feature = "ordering")]
+            if self.is_presumed_healthy(check) && self.flags_of(check) & flag::SEEN != 0 {
+                continue;
+            }
             let Some(slot) = self.slots.get_mut(check).filter(|slot| slot.is_live()) else { continue };
             slot.flags = (slot.flags | flag::STALE) & !flag::IN_SYNC;
             if slot.flags & flag::HELD == 0 && self.token_of(check) == self.token_of(key) {

@@ -71,6 +71,15 @@ fn an_expired_ttl_stays_expired_until_its_next_report() -> Result<()> {
 }
 
 #[test]
+fn a_ttl_that_has_expired_without_any_report_stays_expired() -> Result<()> {
+    let mut agent = server("1s")?;
+    has_stored(&agent, "critical", TIMEOUT)?;
+    agent.set(&json!({"checks": [{"name": "backup", "ttl": "25h", "status": "passing"}]}))?;
+    assert_eq!(status_after_power_cut(&mut agent, 0)?, "critical");
+    Ok(())
+}
+
+#[test]
 fn a_client_that_starts_in_1970_reports_its_checks_over_tls_and_names_its_clock() -> Result<()> {
     let folder = tempfile::tempdir()?;
     for line in ["tls ca create", "tls cert create -server", "tls cert create -client"] {

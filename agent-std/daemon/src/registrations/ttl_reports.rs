@@ -60,12 +60,12 @@ impl Local {
             let mut expired = BTreeSet::new();
             for report in reports {
                 let has_file = persisted.has(&(EntryKind::Ttl, report.id.clone()));
+                // A check that came over HTTP does not get its initial `status` again.
+                let is_from_config = !persisted.has(&(EntryKind::Check, report.id.clone()));
                 let is_news = if report.is_critical() {
                     expired.insert(report.id.clone());
-                    has_file && !stored_expiries.contains(&report.id)
+                    (has_file || is_from_config) && !stored_expiries.contains(&report.id)
                 } else {
-                    // A check that came over HTTP does not get its initial `status` again.
-                    let is_from_config = !persisted.has(&(EntryKind::Check, report.id.clone()));
                     !has_file && is_from_config && started.elapsed() >= GRACE
                 };
                 if is_news {
