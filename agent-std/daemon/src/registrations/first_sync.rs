@@ -1,7 +1,7 @@
 //! Delays calls to servers until this agent has registered its services and checks. The first call compares them with
 //! the catalog, and removes from the catalog what is not registered here yet.
 
-use std::{io, pin::Pin, sync::Weak, time::Duration};
+use std::{io, pin::Pin, sync::Weak};
 
 use agent_base::dial;
 use agent_rpc::tls::Security;
@@ -41,8 +41,6 @@ impl Dial for AfterRegistering {
                         return Ok(Box::new(pipe) as BoxWire);
                     }
                     let stream = dial::tcp_to(address, None).await?;
-                    // Otherwise, the kernel would still deliver a call that the agent has given up, perhaps after a later one.
-                    socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
                     return Ok(Box::new(security.open(None, stream, RPC_PLAIN).await?) as BoxWire);
                 }
             }
