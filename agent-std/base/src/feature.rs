@@ -68,6 +68,8 @@ impl Feature {
     pub const WATCHED_HOSTS: Self = Feature::since("watched hosts", V0_4);
     /// A server sends a test alert for another one, and says whether it has the same receiver.
     pub const ALERT_CALLS: Self = Feature::since("tests and comparisons of receivers", V0_5);
+    /// A request can end the loss of a service.
+    pub const END_OF_LOSS: Self = Feature::since("the removal of a lost service", V0_5);
 
     /// All of the following together.
     pub const NEWER_CONSUL: Self =

@@ -1,7 +1,7 @@
 //! `/v1/agent/service…` (http.md §5).
 
 use agent_base::{
-    error_kind::ErrorKind,
+    feature::Feature,
     filter::shape,
     go_duration,
     model::{
@@ -272,6 +272,10 @@ async fn end_loss(api: &Api, ask: &ApiRequest, node: &str) -> std::result::Resul
     if api.local.servers(false).await.is_empty() {
         return Err(RpcError::NoServers);
     }
+    // Consul's servers have no losses, and older ones cannot end one.
+    if api.require_feature_in(&api.settings.datacenter, Feature::END_OF_LOSS).await.is_err() {
+        return Ok(None);
+    }
     let request = DeregisterRequest {
         datacenter: api.settings.datacenter.clone(),
         node: node.to_owned(),
@@ -281,8 +285,6 @@ async fn end_loss(api: &Api, ask: &ApiRequest, node: &str) -> std::result::Resul
     };
     match timeout(watched::SHORT_WAIT, api.rpc.call::<_, String>("Catalog.EndLoss", &request)).await {
         Ok(Ok(service)) => Ok(Some(service).filter(|service| !service.is_empty())),
-        // Consul's servers and older ones cannot end a loss.
-        Ok(Err(error)) if error.kind() == ErrorKind::UnknownMethod => Ok(None),
         Ok(Err(error)) => Err(error),
         Err(_) => Err(RpcError::NoLeader),
     }

@@ -208,10 +208,9 @@ fn loss(state: &State, node: &NodeEntry, id: &str, reason: RemovalReason, now: U
         node: node.node.node.clone(),
         service: service.to_owned(),
         check: stored_id(&check_id),
-        cause:
-            "the service has no instance left: the last one was deregistered while it failed. If you no longer need \
-                it, run `lictor services deregister -id=NAME`"
-                .to_owned(),
+        cause: "the service has no instance left: the last one was deregistered while it failed. If you no longer \
+                need it, run `lictor services deregister -id=NAME` with its name"
+            .to_owned(),
         start: state.history.now(now),
         ..StoredEntry::default()
     })
