@@ -45,6 +45,7 @@ async fn commands_use_the_api() {
     assert_eq!(command(&bench, &["kv", "import", tree]).await, out("Imported: cf/z\n"));
     assert_eq!(bench.cluster.last().1["DirEnt"]["Value"], "hi");
     bench.cluster.answer("Health.NodeChecks", Ok(json!({})));
+    bench.cluster.answer("Operator.RaftGetConfiguration", Ok(json!({})));
     let (code, _, err) = command(&bench, &["force-leave", "zz"]).await;
     let why = "Error force leaving: Unexpected response code: 500 (agent: No node found with name 'zz')\n";
     assert_eq!((code, err.as_str()), (1, why));

@@ -135,6 +135,24 @@ fn new_settings_by_cable_are_planned_restarts_and_a_power_cut_is_not() -> Result
     changed
 }
 
+#[test]
+fn a_failure_outlasts_a_restart_that_changes_the_service() -> Result<()> {
+    let service = |version: &str, script: &str| {
+        let check = json!({"args": ["sh", "-c", script], "interval": "1h", "timeout": "10m", "status": "passing"});
+        let services = json!([{"name": "shop", "tags": [version], "check": check}]);
+        json!({"services": services, "enable_local_script_checks": true})
+    };
+    let mut server = Cluster::plain().settings(service("v1", "exit 2")).start_server()?;
+    server.node(&server.name).wait_for_check("service:shop", "critical")?;
+    server.kill()?;
+    server.set(&service("v2", "sleep 60"))?;
+    server.restart()?;
+    until("the new tag", || has(&server.http.get("/v1/catalog/service/shop")?.to_string(), "v2"))?;
+    wait::holds("the failure", Duration::from_secs(2), || {
+        has(&server.http.get("/v1/health/checks/shop")?.to_string(), r#""Status":"critical""#)
+    })
+}
+
 /// Kills a follower, and returns it once the catalog has it as failed.
 fn kill_follower(cluster: &mut Cluster) -> Result<Agent> {
     let follower = (cluster.leader()? + 1) % cluster.servers.len();
@@ -155,6 +173,12 @@ fn dead_servers_of_five_stay_failed_until_a_new_one_replaces_them() -> Result<()
     second.restart()?;
     cluster.servers.push(second);
     until("the vote of the one that has returned", || has_voters(&cluster, 4))?;
+    let mut third = cluster.servers.pop().ok_or("no server")?;
+    third.leave()?;
+    until("its leave", || lacks_node(&cluster, &third.name))?;
+    third.restart()?;
+    cluster.servers.push(third);
+    until("the vote of the one that had left", || has_voters(&cluster, 4))?;
     wait::holds("the dead server", Duration::from_secs(3), || {
         cluster.shows_service(&first.name, "files")?;
         cluster.sees(&first.name, Status::Failed)?;
@@ -182,4 +206,15 @@ fn force_leave_removes_the_vote_of_a_server_that_gossip_has_forgotten() -> Resul
     cluster.manage(&["force-leave", &dead.name])?;
     has_voters(&cluster, 2)?;
     lacks_node(&cluster, &dead.name)
+}
+
+#[test]
+fn remove_peer_removes_the_node_of_a_server_that_was_just_stopped() -> Result<()> {
+    let mut cluster = Cluster::plain().servers(3).start()?;
+    let follower = (cluster.leader()? + 1) % cluster.servers.len();
+    let mut stopped = cluster.servers.remove(follower);
+    stopped.terminate()?;
+    cluster.manage(&format!("operator raft remove-peer -address={}", stopped.rpc()))?;
+    has_voters(&cluster, 2)?;
+    until("the removal", || lacks_node(&cluster, &stopped.name))
 }

@@ -89,7 +89,7 @@ pub(super) async fn follow_pool(
                 log::warn!("raft configuration: {error}");
             }
             if autopilot.cleanup_dead_servers {
-                replaced::remove(&server, &pools, &known, &raft.servers()).await;
+                replaced::remove(&server, &pools, &known, &raft.servers(), usize::from(config.bootstrap_expect)).await;
             }
             let secret = token.borrow().clone();
             let (welcome, strangers) = newcomers(&config, &own, &secret, &raft, &members, server.pool()).await;

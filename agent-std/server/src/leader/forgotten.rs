@@ -65,7 +65,7 @@ impl Leader {
     }
 
     /// Follows a restore, whose catalog may be days old, or from another cluster. Its absent boards have failed. Its servers that
-    /// this cluster lacks were replaced. Only this moment can tell those from servers that fail later.
+    /// this cluster lacks were replaced, unless they had failed already. Only this moment can tell those from servers that fail later.
     pub(super) async fn reconcile_restored(&self, members: &[MemberInfo]) -> Result<(), RpcError> {
         let (servers, _) = self.server.consensus().configuration();
         let is_ours = |entry: &NodeEntry| {
@@ -73,7 +73,8 @@ impl Leader {
         };
         let state = self.server.store().state();
         let absent = forgotten(&state, members);
-        for entry in absent.iter().filter(|entry| kind(entry) == NodeKind::Server && !is_ours(entry)) {
+        let is_replaced = |entry: &NodeEntry| kind(entry) == NodeKind::Server && !is_ours(entry) && !has_failed(entry);
+        for entry in absent.iter().filter(|entry| is_replaced(entry)) {
             self.forget(&entry.node.node, "replaced").await?;
         }
         if is_cut_off(&servers, members) {
@@ -108,7 +109,7 @@ impl Leader {
     async fn mark_failed(&self, name: &str) -> Result<(), RpcError> {
         let state = self.server.store().state();
         let Some(entry) = state.node(name) else { return Ok(()) };
-        if entry.checks.get(SERF_HEALTH).is_some_and(|check| check.status() == CRITICAL)
+        if has_failed(entry)
             || remote::record(entry).is_some()
             || (self.members)().iter().any(|member| member.name.eq_ignore_ascii_case(name))
         {
@@ -136,6 +137,10 @@ pub(super) fn forgotten<'a>(state: &'a State, members: &[MemberInfo]) -> Vec<&'a
     let gossips = |entry: &&NodeEntry| entry.checks.contains(SERF_HEALTH) && remote::record(entry).is_none();
     let nodes = state.nodes().filter(gossips).filter(|entry| !is_awaited(entry));
     nodes.filter(|entry| !known.contains(&entry.node.node.to_ascii_lowercase())).collect()
+}
+
+fn has_failed(entry: &NodeEntry) -> bool {
+    entry.checks.get(SERF_HEALTH).is_some_and(|check| check.status() == CRITICAL)
 }
 
 fn kind(entry: &NodeEntry) -> NodeKind {

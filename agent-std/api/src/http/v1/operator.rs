@@ -4,8 +4,8 @@ use agent_base::{
     error_kind::ErrorKind,
     go_duration,
     model::{
-        AutopilotConfig, AutopilotRequest, DcRequest, Empty, GoTime, Nanos, RaftConfigurationReply,
-        RaftRemovePeerRequest, ServerHealth, ServerHealthReply,
+        AutopilotConfig, AutopilotRequest, DcRequest, Empty, GoTime, Nanos, QueryOptions, RaftConfigurationReply,
+        RaftRemovePeerRequest, RaftServer, ServerHealth, ServerHealthReply,
     },
 };
 use agent_config::duration::RawDuration;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Api, ApiRequest, HttpError, Reply, Result};
-use crate::http::{body, read::options};
+use crate::http::{body, local::LocalError, read::options};
 
 fn request(api: &Api, ask: &ApiRequest) -> std::result::Result<DcRequest, HttpError> {
     Ok(DcRequest { datacenter: api.datacenter(ask), options: options(api, ask)?, ..DcRequest::default() })
@@ -46,8 +46,29 @@ pub(super) async fn raft_peer(api: &Api, ask: &ApiRequest) -> Result {
         id: id.to_owned(),
         token: ask.token.clone(),
     };
+    let name = name_of_peer(api, &request).await;
     let _: Empty = api.rpc.call(method, &request).await?;
+    // Otherwise, a stopped server would stay in the catalog as failed. One that runs refutes this.
+    if let Some(name) = name {
+        match api.local.force_leave(name.clone(), false).await {
+            Ok(()) | Err(LocalError::Unknown(_)) => {}
+            Err(error) => log::warn!("{name} has no vote any more, but may stay in the catalog: {error}"),
+        }
+    }
     Ok(Reply::empty())
+}
+
+/// Returns the name of the server that a request removes, if it is one of this datacenter.
+async fn name_of_peer(api: &Api, removal: &RaftRemovePeerRequest) -> Option<String> {
+    if removal.datacenter != api.settings.datacenter {
+        return None;
+    }
+    let options = QueryOptions { token: removal.token.clone(), ..QueryOptions::default() };
+    let request = DcRequest { datacenter: removal.datacenter.clone(), options, ..DcRequest::default() };
+    // If this call fails, so does the removal, and that reports the cause.
+    let reply: RaftConfigurationReply = api.rpc.call("Operator.RaftGetConfiguration", &request).await.ok()?;
+    let is_meant = |it: &RaftServer| it.id.eq_ignore_ascii_case(&removal.id) || it.address == removal.address;
+    reply.servers?.into_iter().find(is_meant).map(|server| server.node)
 }
 
 pub(super) async fn transfer_leader(api: &Api, ask: &ApiRequest) -> Result {

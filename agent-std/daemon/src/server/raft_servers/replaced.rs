@@ -3,13 +3,16 @@
 //! The loss of its vote is no reason for that: autopilot takes it from one of five servers at once. Nor is the return of
 //! another server that was dead too.
 
-use agent_base::model::{CRITICAL, DeregisterRequest, SERF_HEALTH};
+use agent_base::{
+    clock::{StoredTime, UnixTime},
+    model::{CRITICAL, DeregisterRequest, SERF_HEALTH},
+};
 use agent_core::agent::{Command as AgentCommand, CommandError};
 use agent_health::NodeKind;
 use agent_server::server::Server;
 use agent_store::{
     raft::{self, Suffrage},
-    state::{State, command::Command},
+    state::{State, command::Command, history::Scope},
 };
 
 use crate::{
@@ -21,30 +24,31 @@ use crate::{
 struct Dead {
     name: String,
     address: String,
-    /// The index at which the catalog has marked it as failed.
-    failed_at: u64,
+    /// When the catalog has marked it as failed.
+    failed_at: StoredTime,
 }
 
 /// A server that has just been promoted.
 struct Promoted {
     address: String,
-    /// The index at which the catalog has created its node.
-    joined_at: u64,
+    /// When it first joined. Only the history knows that of a server that has left and returned.
+    joined_at: StoredTime,
 }
 
-/// Removes one dead server for each new one that was promoted between the configurations `before` and `now`.
+/// Removes the dead servers that were replaced between the configurations `before` and `now`. `expected` is `bootstrap_expect`.
 pub(super) async fn remove(
     server: &Server,
     pools: &(Handle<AgentKind>, Option<Wan>),
     before: &raft::Servers,
     now: &raft::Servers,
+    expected: usize,
 ) {
     let state = server.store().state();
     let promoted = promoted(&state, before, now);
     if promoted.is_empty() {
         return;
     }
-    let replaced = choose(dead(&state, now), &promoted);
+    let replaced = choose(dead(&state, now), &promoted, now.iter().count() >= expected);
     drop(state);
     for node in replaced {
         log::info!("server {node} has failed and is replaced: it counts as left");
@@ -61,7 +65,10 @@ fn promoted(state: &State, before: &raft::Servers, now: &raft::Servers) -> Vec<P
     let had_no_vote = |id: &str| before.by_id(id).is_some_and(|former| former.suffrage == Suffrage::NonVoter);
     let servers = now.iter().filter(|server| server.suffrage != Suffrage::NonVoter && had_no_vote(&server.id));
     let nodes = servers.filter_map(|server| state.node(&server.name));
-    nodes.map(|entry| Promoted { address: entry.node.address.clone(), joined_at: entry.node.create_index }).collect()
+    // A node that has no record yet has just joined.
+    let joined_at =
+        |name| state.history().record(Scope::Node, name).map_or(StoredTime(u64::MAX), |record| record.since);
+    nodes.map(|it| Promoted { address: it.node.address.clone(), joined_at: joined_at(&it.node.node) }).collect()
 }
 
 fn dead(state: &State, servers: &raft::Servers) -> Vec<Dead> {
@@ -74,24 +81,25 @@ fn dead(state: &State, servers: &raft::Servers) -> Vec<Dead> {
             && let Some(check) = entry.checks.get(SERF_HEALTH)
             && check.status() == CRITICAL
         {
-            dead.push(Dead { name: node.node.clone(), address: node.address.clone(), failed_at: check.modify_index });
+            let failed_at = state.history().stored(UnixTime(entry.status_since(SERF_HEALTH)));
+            dead.push(Dead { name: node.node.clone(), address: node.address.clone(), failed_at });
         }
     }
     dead
 }
 
-/// Returns the names of the replaced servers. A server replaces the one whose address it has, or else the first one that had
-/// failed before it joined.
-fn choose(mut dead: Vec<Dead>, promoted: &[Promoted]) -> Vec<String> {
-    dead.sort_by_key(|server| server.failed_at);
-    let mut replaced = Vec::new();
-    for new in promoted {
-        let at_its_address = dead.iter().position(|old| old.address == new.address);
-        if let Some(position) = at_its_address.or_else(|| dead.iter().position(|old| old.failed_at < new.joined_at)) {
-            replaced.push(dead.remove(position).name);
-        }
+/// Returns the names of the replaced servers. A server replaces the one whose address it has. Otherwise, it must be clear which
+/// one is meant: the cluster `is_complete` again, and each dead server has a new one that has joined after its failure.
+fn choose(dead: Vec<Dead>, promoted: &[Promoted], is_complete: bool) -> Vec<String> {
+    let (mut replaced, others): (Vec<_>, Vec<_>) =
+        dead.into_iter().partition(|old| promoted.iter().any(|new| new.address == old.address));
+    let is_successor = |new: &&Promoted| {
+        replaced.iter().all(|old| old.address != new.address) && others.iter().all(|old| old.failed_at < new.joined_at)
+    };
+    if is_complete && promoted.iter().filter(is_successor).count() >= others.len() {
+        replaced.extend(others);
     }
-    replaced
+    replaced.into_iter().map(|server| server.name).collect()
 }
 
 /// Marks a failed member as left in both pools.
@@ -115,15 +123,16 @@ mod tests {
 
     #[test]
     fn only_a_new_server_or_one_at_the_same_address_replaces_a_dead_one() {
-        let replaced_by = |promoted: &[(&str, u64)]| {
-            let dead = |name: &str, failed_at| Dead { name: name.into(), address: name.into(), failed_at };
-            let new = |&(address, joined_at): &(&str, u64)| Promoted { address: address.into(), joined_at };
-            choose(vec![dead("b", 20), dead("a", 10)], &Vec::from_iter(promoted.iter().map(new))).concat()
+        let replaced_by = |promoted: &[(&str, u64)], is_complete| {
+            let dead = |name: &str, at| Dead { name: name.into(), address: name.into(), failed_at: StoredTime(at) };
+            let new = |&(address, at): &(&str, u64)| Promoted { address: address.into(), joined_at: StoredTime(at) };
+            choose(vec![dead("a", 10), dead("b", 20)], &Vec::from_iter(promoted.iter().map(new)), is_complete).concat()
         };
-        assert_eq!(replaced_by(&[("returned", 5)]), "");
-        assert_eq!(replaced_by(&[("new", 30)]), "a");
-        assert_eq!(replaced_by(&[("new", 15), ("other", 16)]), "a");
-        assert_eq!(replaced_by(&[("new", 30), ("other", 31)]), "ab");
-        assert_eq!(replaced_by(&[("b", 19)]), "b");
+        assert_eq!(replaced_by(&[("new", 30), ("other", 31)], true), "ab");
+        assert_eq!(replaced_by(&[("new", 30), ("other", 31)], false), "");
+        assert_eq!(replaced_by(&[("new", 30)], true), "");
+        assert_eq!(replaced_by(&[("new", 30), ("returned", 5)], true), "");
+        assert_eq!(replaced_by(&[("b", 19)], false), "b");
+        assert_eq!(replaced_by(&[("b", 30), ("new", 30)], true), "ba");
     }
 }
