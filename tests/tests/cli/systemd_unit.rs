@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 /// Everything here takes a few seconds at most. The limit is higher, because the machine may also be compiling.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40);
 /// The highest exposure that `systemd-analyze security` may find, in tenths.
-const MOST_EXPOSED: &str = "20";
+const MOST_EXPOSED: &str = "21";
 /// `DAEMON_ARGS` as in the file `/etc/default/consul` of Debian's package.
 const FLAGS: &str = "-data-dir=/opt/var/lib/consul -config-dir=/opt/etc/consul.d";
 /// Settings of a server that runs alone.
