@@ -226,6 +226,26 @@ fn a_move_takes_along_what_was_registered_at_the_address() {
 }
 
 #[test]
+fn registrations_stay_at_an_address_that_may_still_be_in_use() {
+    const BOTH_STAY: &str = r#"set -ex
+cat said
+grep -x 'These still have 10.0.0.1.*: home, ssh' said
+test $(dig +short @127.0.0.1 -p 8600 ssh.node.consul) = 10.0.0.1
+grep -rqF 10.0.0.1 $OWN/data/registered"#;
+    on_a_machine(&[
+        run("lictor setup && export ADD='lictor services register -address=10.0.0.1 -port=8123 -tcp'"),
+        run("$ADD -name=ssh && $ADD -name=home -checked-by=agent && lictor backup copy.tar"),
+        // The machine has both addresses.
+        run("ip address add 10.0.1.7/24 dev eth0 && lictor setup -bind=10.0.1.7 >said"),
+        run(BOTH_STAY),
+        // The backup is restored on another machine.
+        run("lictor stop && rm -r $OWN && ip address del 10.0.0.1/24 dev eth0"),
+        run("lictor setup -restore=copy.tar -bind=10.0.1.7 >said"),
+        run(BOTH_STAY),
+    ]);
+}
+
+#[test]
 fn notify_setup_can_be_interrupted_recognises_ntfy_and_outlasts_a_repair() {
     on_a_machine(&[
         run("lictor setup"),

@@ -55,6 +55,9 @@ pub(in crate::cli) struct Record {
     /// The former address, until the user has learned who still has that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_from: Option<IpAddr>,
+    /// Whether that move is part of a restore. The former address may then belong to another machine.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moved_by_restore: bool,
     /// The socket units that `stop` has disabled. The next start enables them again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped_sockets: BTreeSet<String>,
@@ -79,6 +82,7 @@ impl Server {
                 needs_restart: false,
                 saves_files: false,
                 moved_from: None,
+                moved_by_restore: false,
                 stopped_sockets: BTreeSet::new(),
             },
         }

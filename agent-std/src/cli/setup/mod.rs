@@ -93,7 +93,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         other_servers::check(&server)?;
     }
     let installed = server.record.installed.clone();
-    let was_started = start(context, &mut server, bind).map_err(|why| match backup {
+    let was_started = start(context, &mut server, bind, backup.as_ref()).map_err(|why| match backup {
         Some(_) => format!(
             "{why}\n\nThe restore is not finished: fix that, and repeat this command. The restored settings may need a file or \
              a directory that this machine lacks. If a file or {} is damaged, move it away.",
@@ -141,7 +141,12 @@ fn name_installed_files(context: &mut Context<'_>, server: &Server, before: &BTr
 }
 
 /// Makes the server run, at the address `bind` if that is given. Returns whether it had to be started.
-fn start(context: &mut Context<'_>, server: &mut Server, bind: Option<IpAddr>) -> Result<bool, String> {
+fn start(
+    context: &mut Context<'_>,
+    server: &mut Server,
+    bind: Option<IpAddr>,
+    backup: Option<&Backup>,
+) -> Result<bool, String> {
     write_files(context, server)?;
     backups::remove_former_check(server)?;
     server.save()?;
@@ -151,6 +156,10 @@ fn start(context: &mut Context<'_>, server: &mut Server, bind: Option<IpAddr>) -
         && (wanted != server.record.address || configured.is_some_and(|configured| configured != wanted))
     {
         relocate::write_files(context, server, wanted)?;
+    }
+    if backup.is_some() && server.record.moved_from.is_some() {
+        server.record.moved_by_restore = true;
+        server.save()?;
     }
     first_token::start(context, server)
 }

@@ -37,7 +37,7 @@ pub(super) fn write_files(context: &Context<'_>, server: &mut Server, new: IpAdd
     server.save()
 }
 
-/// If the server has moved, takes along what was registered at its former address, and says who still has that.
+/// If the server has moved, says who still has its former address. If the machine has moved too, its registrations follow.
 ///
 /// # Errors
 /// The catalog cannot be read, a file cannot be written, or the server does not start.
@@ -83,6 +83,7 @@ pub(super) fn finish(context: &mut Context<'_>, server: &mut Server) -> Result<(
     }
     context.say(&format!("Also update DNS forwarders, host names and port forwards that lead to {old}.\n"));
     server.record.moved_from = None;
+    server.record.moved_by_restore = false;
     server.save()
 }
 

@@ -11,7 +11,10 @@ use super::mentions;
 use crate::cli::{
     client::text,
     context::Context,
-    own_server::server::{NAME, Server},
+    own_server::{
+        address,
+        server::{NAME, Server},
+    },
     setup::own_services::{self, Registration},
     snapshot::{self, backup},
 };
@@ -33,13 +36,15 @@ const OF_AGENT: [&str; 4] =
 struct Move {
     old: IpAddr,
     new: IpAddr,
+    /// Whether this machine had the old address, and has lost it. Otherwise programs may still run there.
+    has_machine_moved: bool,
     moved: BTreeSet<String>,
     /// Those that still have the old address.
     left: BTreeSet<String>,
 }
 
-/// Gives the registrations the server's address in place of `old`, and names those that keep it. If the agent has any, it
-/// restarts the server.
+/// Gives the registrations the server's address in place of `old` if the machine has moved, and names those that keep it. If
+/// one of the agent changes, it restarts the server.
 ///
 /// # Errors
 /// The catalog cannot be read, a file cannot be written, or the server does not start.
@@ -48,7 +53,9 @@ pub(super) fn follow(context: &mut Context<'_>, server: &mut Server, old: IpAddr
     if old.is_loopback() {
         return Ok(());
     }
-    let mut all = Move { old, new: server.record.address, moved: BTreeSet::new(), left: BTreeSet::new() };
+    let has_machine_moved = !server.record.moved_by_restore && address::check_own(old).is_err();
+    let mut all =
+        Move { old, new: server.record.address, has_machine_moved, moved: BTreeSet::new(), left: BTreeSet::new() };
     all.change_catalog(context, server)?;
     all.change_agent(context, server)?;
     let list = |names: BTreeSet<String>| one_line(&Vec::from_iter(names).join(", "));
@@ -56,7 +63,8 @@ pub(super) fn follow(context: &mut Context<'_>, server: &mut Server, old: IpAddr
         context.say(&format!("These hosts, services and checks have moved with it: {}", list(all.moved)));
     }
     if !all.left.is_empty() {
-        context.say(&format!("These still have {old}, so register them again: {}", list(all.left)));
+        context
+            .say(&format!("These still have {old}. If they have moved too, register them again: {}", list(all.left)));
     }
     Ok(())
 }
@@ -82,7 +90,9 @@ impl Move {
                 continue;
             }
             let name = text(&request, "Node").to_owned();
-            if let Err(error) = client.put("/v1/catalog/register", &[], request.to_string()) {
+            if !self.has_machine_moved {
+                self.left.insert(name);
+            } else if let Err(error) = client.put("/v1/catalog/register", &[], request.to_string()) {
                 context.complain(&format!("Warning: {} cannot be moved: {error}", one_line(&name)));
                 self.left.insert(name);
             } else {
@@ -109,7 +119,7 @@ impl Move {
         let mut changed: Vec<Registration> = Vec::new();
         for mut registration in own_services::read(server) {
             let Some(id) = registration.owner() else { continue };
-            let has_moved = self.replace_all(&mut registration.entry, &OF_AGENT);
+            let has_moved = self.has_machine_moved && self.replace_all(&mut registration.entry, &OF_AGENT);
             // The address may also be in a script's arguments, or in a header.
             if mentions(&registration.entry.to_string(), self.old) {
                 self.left.insert(id);
@@ -189,7 +199,7 @@ mod tests {
 
     fn replaced(old: &str, new: &str, target: &str) -> Option<String> {
         let (old, new) = (old.parse().unwrap(), new.parse().unwrap());
-        Move { old, new, moved: BTreeSet::new(), left: BTreeSet::new() }.replace(target)
+        Move { old, new, has_machine_moved: true, moved: BTreeSet::new(), left: BTreeSet::new() }.replace(target)
     }
 
     #[test]
