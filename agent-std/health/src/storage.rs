@@ -6,6 +6,8 @@ use crate::{Finding, ProblemKind};
 
 /// A disk is stalled if one small write takes this long. A slow SD card under load needs a few seconds.
 pub const STALL: Duration = Duration::from_secs(20);
+/// The file in `data_dir` that says that the server has belonged to a cluster.
+pub const HAD_DATA_FILE: &str = "had-data";
 /// The file in `raft` that says that the server has started over without its data.
 pub const LOST_DATA_FILE: &str = "lost-data";
 /// The policy that `setup` creates for its backups, unless it finds that the server has lost its data.

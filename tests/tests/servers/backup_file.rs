@@ -80,6 +80,17 @@ fn one_file_restores_the_work_of_the_last_minute() -> Result<()> {
 }
 
 #[test]
+fn a_server_that_setup_starts_without_its_data_reports_the_loss() -> Result<()> {
+    on_a_machine(&[
+        run("sudo lictor setup && sudo lictor backup copy.tar && sudo lictor stop && rm -r /var/lib/lictor"),
+        run("fails 'probably lost its data' sudo lictor setup"),
+        ShowsInstead("server-1", "lictor status 2>&1 || true", "has lost its data"),
+        run("sudo lictor setup -restore=copy.tar"),
+        ShowsInstead("server-1", "lictor status | grep -q 'has lost its data' || echo restored", "restored"),
+    ])
+}
+
+#[test]
 fn a_restore_names_the_boards_that_it_admits() -> Result<()> {
     on_a_machine(&[
         run("sudo lictor setup && for name in oven pump; do lictor device provision -out=$name.img $name; done"),

@@ -16,7 +16,7 @@ use std::{
 
 use agent_base::whole_file;
 use agent_config::Settings;
-use agent_health::storage::{BACKUP_POLICY, LOST_DATA_FILE};
+use agent_health::storage::{BACKUP_POLICY, HAD_DATA_FILE, LOST_DATA_FILE};
 use agent_store::{
     raft::{Disk, Owner, Raft},
     state::Store,
@@ -30,7 +30,6 @@ use tokio::{
 use super::LOG;
 use crate::disk_probe::{DiskProbe, DiskState};
 
-const HAD_DATA_FILE: &str = "had-data";
 /// Time between two probes of the disk.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// If Raft's thread does not answer within this time, it may be waiting for the disk.

@@ -19,6 +19,7 @@ use std::{
 };
 
 use agent_base::os;
+use agent_health::storage::HAD_DATA_FILE;
 use clap::ArgMatches;
 use serde_json::Value;
 
@@ -161,7 +162,20 @@ fn start(
         server.record.moved_by_restore = true;
         server.save()?;
     }
+    if backup.is_none() {
+        note_lost_data(server)?;
+    }
     first_token::start(context, server)
+}
+
+/// Tells a server without data that it had some. It gets a first token, so it would take itself for a new cluster.
+fn note_lost_data(server: &Server) -> Result<(), String> {
+    let data_dir = server.data_dir();
+    if data_dir.join("raft").exists() || !server.home.cluster().join(BACKUP_TOKEN).exists() {
+        return Ok(());
+    }
+    Home::create(&data_dir)?;
+    folder::write(&data_dir.join(HAD_DATA_FILE), "")
 }
 
 /// The steps that need a running server.
