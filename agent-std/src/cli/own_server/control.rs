@@ -8,15 +8,16 @@ use std::{
 };
 
 use agent_base::text::io_error_text;
+use agent_health::Finding;
 use bytes::Bytes;
 use hyper::Method;
 
 use super::{
     address,
     install::{Copied, check, copy_files},
-    server::{Runner, Server},
+    server::{NAME, Runner, Server},
 };
-use crate::cli::{background::Background, context::Context};
+use crate::cli::{background::Background, client::ClientError, context::Context};
 
 /// The directories in which the package, the archive or an administrator puts the service.
 const UNITS: [&str; 3] = ["/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"];
@@ -73,7 +74,7 @@ pub(in crate::cli) fn start(context: &mut Context<'_>, server: &mut Server) -> R
     if !server.record.stopped_sockets.is_empty() {
         enable_sockets(server)?;
     }
-    let must_start = server.record.needs_restart || !server.answers();
+    let must_start = server.record.needs_restart || !server.answers() || has_missed_repair(context, server);
     if server.record.runner == Runner::Systemd {
         systemctl(&["enable", "--quiet", "lictor"])?;
     }
@@ -87,6 +88,16 @@ pub(in crate::cli) fn start(context: &mut Context<'_>, server: &mut Server) -> R
         server.save()?;
     }
     Ok(must_start)
+}
+
+/// Whether the service waits for a disk that accepts writes again. Its sandbox keeps a mount read-only that was so at its start.
+fn has_missed_repair(context: &Context<'_>, server: &Server) -> bool {
+    if server.record.runner != Runner::Systemd {
+        return false;
+    }
+    let Ok(client) = server.connect(context, &server.management_token()) else { return false };
+    let Err(ClientError::Status { status: 503, body }) = client.read("/v1/status/leader", &[]) else { return false };
+    body == Finding::unwritable_disk(NAME).text && !agent_daemon::is_unwritable(&server.data_dir())
 }
 
 /// Installs the config files. `file` is the one that a reload applies.
