@@ -74,7 +74,11 @@ impl OwnAlerts {
             self.leaderless_at = now.elapsed;
         }
         let health = Health::new(&[], found, false);
-        let alert = |symptom: &Symptom<'_>| Alert { outage: outage.to_owned(), ..Alert::new(symptom, now.unix) };
+        let alert = |symptom: &Symptom<'_>| {
+            let alert = Alert::new(symptom, now.unix);
+            // A disk may have failed long before the server notices it.
+            Alert { outage: outage.to_owned(), is_untimed: alert.kind == ProblemKind::DiskFailure, ..alert }
+        };
         let present = health.symptoms().iter().map(alert).collect();
         self.outbox.tracker.observe(present, now.unix, |_| Absence::Recovered);
         self.outbox.advance(now, after);

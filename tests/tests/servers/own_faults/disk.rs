@@ -109,7 +109,7 @@ fn a_stalled_disk_is_an_alert_and_a_slow_one_is_not() -> Result<()> {
     let beats = heartbeats(&cluster);
     drop(frozen);
     let ended = ["firing disk-failure", "resolved disk-failure"];
-    wait_for_alerts(&cluster.receiver, &ended)?;
+    assert_eq!(wait_for_alerts(&cluster.receiver, &ended)?["duration"], Value::Null);
     wait_for_heartbeat(&cluster, beats)?;
     wait::holds("no further alert", QUIET, || has_alerts(&cluster.receiver, &ended).map(drop))
 }
