@@ -138,11 +138,16 @@ fn only_an_earlier_backup_is_replaced() -> Result<()> {
     cluster.run("snapshot save own.snap")?;
     fs::write(cluster.path("notes"), "mine")?;
     fs::write(cluster.path("cut.tar"), &complete[..1000])?;
+    fs::write(
+        cluster.path("all.tar"),
+        include_bytes!("../../../agent-std/src/cli/backup/fixtures/directory-0.4.0.tar"),
+    )?;
     std::os::unix::fs::symlink("copy.tar", cluster.path("link"))?;
     for (file, cause) in [
         ("notes", "is not a backup"),
         ("own.snap", "is not a backup"),
         ("cut.tar", "has no intact backup"),
+        ("all.tar", "has several backups"),
         ("link", "is a link"),
         (".", "is a directory"),
         ("missing/copy.tar", "no such file"),

@@ -88,9 +88,12 @@ fn check_replacement(context: &Context<'_>, path: &Path, new: &Backup) -> Result
         Ok(present) if present.len() == 0 => return Ok(()),
         _ => {}
     }
-    let has_only_backups = archive::is_archive(path) && archive::list(path).paths.iter().all(|path| is_own_file(path));
-    if !has_only_backups {
+    let entries = archive::is_archive(path).then(|| archive::list(path).paths);
+    let Some(entries) = entries.filter(|entries| entries.iter().all(|entry| is_own_file(entry))) else {
         return Err("exists, and is not a backup".to_owned());
+    };
+    if entries.iter().filter(|entry| entry.extension().is_some_and(|extension| extension == "snap")).count() > 1 {
+        return Err("has several backups".to_owned());
     }
     let present = silently(context, context.env, |silent| Backup::open(silent, path, Need::ClusterDirectory));
     let present = present.map_err(|_| "exists, and has no intact backup")?;
