@@ -10,6 +10,7 @@ mod stored;
 
 use std::time::SystemTime;
 
+use agent_health::{ExpectedServers, Finding};
 use clap::ArgMatches;
 
 use self::destination::Destination;
@@ -17,8 +18,12 @@ pub(super) use self::stored::{Backup, Need};
 use super::{
     CommandKind, Spec,
     context::{Context, Outcome, single},
-    flags,
-    own_server::{home::Home, saved_files::SavedFiles, server::Server},
+    flags, missing_servers,
+    own_server::{
+        home::Home,
+        saved_files::SavedFiles,
+        server::{NAME, Server},
+    },
     setup,
     snapshot::backup::{download, next_name},
 };
@@ -89,11 +94,21 @@ fn running_server(context: &Context<'_>, file: &str) -> Result<Server, String> {
 
 fn take(context: &mut Context<'_>, server: &Server) -> Result<Backup, String> {
     let failed = |why: String| format!("No backup was taken. {why}");
-    setup::check_token(context, server).map_err(failed)?;
+    if let Err(why) = setup::check_token(context, server) {
+        let cause =
+            if has_lost_data(context, server) { format!("{NAME}: {}", Finding::lost_data(NAME).text) } else { why };
+        return Err(failed(cause));
+    }
     // A backup of a server that has lost its data would replace the one that can bring it back.
     setup::check_data(context, server).map_err(failed)?;
     let client = server.connect(context, &server.management_token()).map_err(failed)?;
     let snapshot = download(&client).map_err(|why| failed(format!("Error saving snapshot: {why}")))?;
     let name = next_name(&server.backup_dir(), SystemTime::now());
     Backup::new(name.into(), snapshot.into(), Some(SavedFiles::collect(server))).map_err(failed)
+}
+
+/// Whether the server reports that it has started over. It then knows no token.
+fn has_lost_data(context: &Context<'_>, server: &Server) -> bool {
+    let Ok(client) = server.connect(context, &server.management_token()) else { return false };
+    client.get::<ExpectedServers>(missing_servers::PATH, &[]).is_ok_and(|servers| servers.has_lost_data)
 }

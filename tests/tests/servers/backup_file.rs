@@ -85,6 +85,9 @@ fn a_server_that_setup_starts_without_its_data_reports_the_loss() -> Result<()> 
         run("sudo lictor setup && sudo lictor backup copy.tar && sudo lictor stop && rm -r /var/lib/lictor"),
         run("fails 'probably lost its data' sudo lictor setup"),
         ShowsInstead("server-1", "lictor status 2>&1 || true", "has lost its data"),
+        // systemd starts it without a first token.
+        run("sudo lictor stop && rm -r /var/lib/lictor && sudo systemctl enable --now lictor"),
+        ShowsInstead("server-1", "sudo lictor backup copy.tar 2>&1 || true", "server-1: this server has lost its data"),
         run("sudo lictor setup -restore=copy.tar"),
         ShowsInstead("server-1", "lictor status | grep -q 'has lost its data' || echo restored", "restored"),
     ])
