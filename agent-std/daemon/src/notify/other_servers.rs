@@ -89,10 +89,6 @@ pub(crate) async fn test_through_leader(parts: &Parts) -> Result<Vec<String>, St
         }
     };
     let name = &leader.name;
-    if parts.members.get(name).is_some_and(|member| !member.peer().supports(Feature::ALERT_CALLS)) {
-        let why = format!("The leader {name} is too old to send a test for {own}: run this command there, too");
-        return test_instead(parts, &why).await;
-    }
     match timeout(TEST_TIMEOUT, call::<TestReport>(parts, leader.address, TEST, &Empty {})).await {
         Ok(Ok(report)) => report.after(&format!("{name} is the leader, and sends the alerts")),
         Ok(Err(error)) => {
