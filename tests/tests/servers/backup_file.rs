@@ -80,6 +80,20 @@ fn one_file_restores_the_work_of_the_last_minute() -> Result<()> {
 }
 
 #[test]
+fn a_server_that_setup_starts_without_its_data_reports_the_loss() -> Result<()> {
+    on_a_machine(&[
+        run("sudo lictor setup && sudo lictor backup copy.tar && sudo lictor stop && rm -r /var/lib/lictor"),
+        run("fails 'probably lost its data' sudo lictor setup"),
+        ShowsInstead("server-1", "lictor status 2>&1 || true", "has lost its data"),
+        // systemd starts it without a first token.
+        run("sudo lictor stop && rm -r /var/lib/lictor && sudo systemctl enable --now lictor"),
+        ShowsInstead("server-1", "sudo lictor backup copy.tar 2>&1 || true", "server-1: this server has lost its data"),
+        run("sudo lictor setup -restore=copy.tar"),
+        ShowsInstead("server-1", "lictor status | grep -q 'has lost its data' || echo restored", "restored"),
+    ])
+}
+
+#[test]
 fn a_restore_names_the_boards_that_it_admits() -> Result<()> {
     on_a_machine(&[
         run("sudo lictor setup && for name in oven pump; do lictor device provision -out=$name.img $name; done"),
@@ -127,11 +141,16 @@ fn only_an_earlier_backup_is_replaced() -> Result<()> {
     cluster.run("snapshot save own.snap")?;
     fs::write(cluster.path("notes"), "mine")?;
     fs::write(cluster.path("cut.tar"), &complete[..1000])?;
+    fs::write(
+        cluster.path("all.tar"),
+        include_bytes!("../../../agent-std/src/cli/backup/fixtures/directory-0.4.0.tar"),
+    )?;
     std::os::unix::fs::symlink("copy.tar", cluster.path("link"))?;
     for (file, cause) in [
         ("notes", "is not a backup"),
         ("own.snap", "is not a backup"),
         ("cut.tar", "has no intact backup"),
+        ("all.tar", "has several backups"),
         ("link", "is a link"),
         (".", "is a directory"),
         ("missing/copy.tar", "no such file"),

@@ -19,6 +19,7 @@ use std::{
 };
 
 use agent_base::os;
+use agent_health::storage::HAD_DATA_FILE;
 use clap::ArgMatches;
 use serde_json::Value;
 
@@ -93,7 +94,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         other_servers::check(&server)?;
     }
     let installed = server.record.installed.clone();
-    let was_started = start(context, &mut server, bind).map_err(|why| match backup {
+    let was_started = start(context, &mut server, bind, backup.as_ref()).map_err(|why| match backup {
         Some(_) => format!(
             "{why}\n\nThe restore is not finished: fix that, and repeat this command. The restored settings may need a file or \
              a directory that this machine lacks. If a file or {} is damaged, move it away.",
@@ -141,7 +142,12 @@ fn name_installed_files(context: &mut Context<'_>, server: &Server, before: &BTr
 }
 
 /// Makes the server run, at the address `bind` if that is given. Returns whether it had to be started.
-fn start(context: &mut Context<'_>, server: &mut Server, bind: Option<IpAddr>) -> Result<bool, String> {
+fn start(
+    context: &mut Context<'_>,
+    server: &mut Server,
+    bind: Option<IpAddr>,
+    backup: Option<&Backup>,
+) -> Result<bool, String> {
     write_files(context, server)?;
     backups::remove_former_check(server)?;
     server.save()?;
@@ -152,7 +158,24 @@ fn start(context: &mut Context<'_>, server: &mut Server, bind: Option<IpAddr>) -
     {
         relocate::write_files(context, server, wanted)?;
     }
+    if backup.is_some() && server.record.moved_from.is_some() {
+        server.record.moved_by_restore = true;
+        server.save()?;
+    }
+    if backup.is_none() {
+        note_lost_data(server)?;
+    }
     first_token::start(context, server)
+}
+
+/// Tells a server without data that it had some. It gets a first token, so it would take itself for a new cluster.
+fn note_lost_data(server: &Server) -> Result<(), String> {
+    let data_dir = server.data_dir();
+    if data_dir.join("raft").exists() || !server.home.cluster().join(BACKUP_TOKEN).exists() {
+        return Ok(());
+    }
+    Home::create(&data_dir)?;
+    folder::write(&data_dir.join(HAD_DATA_FILE), "")
 }
 
 /// The steps that need a running server.
