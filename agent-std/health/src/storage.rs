@@ -49,7 +49,8 @@ impl Finding {
     pub fn lost_data(node: &str) -> Self {
         let text = format!(
             "this server has lost its data, with its watched hosts and tokens. To get them back, {RESTORE}. To go on \
-             without them, delete raft/{LOST_DATA_FILE} in its data_dir"
+             without them, delete raft/{LOST_DATA_FILE} in its data_dir. If `lictor setup` has made the server, \
+             run that instead, and follow its advice"
         );
         Finding::new(ProblemKind::LostData, node, text).critical()
     }
