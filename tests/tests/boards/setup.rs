@@ -233,7 +233,8 @@ grep -x 'These still have 10.0.0.1.*: home, ssh' said
 test $(dig +short @127.0.0.1 -p 8600 ssh.node.consul) = 10.0.0.1
 grep -rqF 10.0.0.1 $OWN/data/registered"#;
     on_a_machine(&[
-        run("lictor setup && export ADD='lictor services register -address=10.0.0.1 -port=8123 -tcp'"),
+        run("lictor setup"),
+        run("export ADD='lictor services register -address=10.0.0.1 -port=8123 -tcp'"),
         run("$ADD -name=ssh && $ADD -name=home -checked-by=agent && lictor backup copy.tar"),
         // The machine has both addresses.
         run("ip address add 10.0.1.7/24 dev eth0 && lictor setup -bind=10.0.1.7 >said"),

@@ -58,23 +58,30 @@ fn a_service_whose_file_was_deleted_is_retired_and_an_invalid_one_is_not() -> Re
     lose(&cluster, &name, "shop")?;
     lose(&cluster, &name, "wiki")?;
 
+    // The invalid definition has no name, so it may be that of either service.
+    cluster.clients[0].set(&json!({"services": [{"nme": "shop"}, {"name": "blog"}]}))?;
+    cluster.clients[0].restart()?;
+    cluster.node(&name).wait_for_service("blog")?;
+    wait::holds("both losses", Duration::from_secs(2), || {
+        let status = cluster.manage("status")?;
+        has(&status, "shop").and(has(&status, "wiki"))
+    })?;
+    cluster.clients[0].terminate()?;
+
     // The first start finds no server, so the second one must still know what was deleted.
     cluster.servers[0].kill()?;
     let client = &mut cluster.clients[0];
-    client.set(&json!({"services": [{"name": "shop", "check": {"http": "http://127.0.0.1:9/"}}]}))?;
+    client.set(&json!({"services": [{"name": "blog"}]}))?;
     client.restart()?;
     until("its start", || client.http.put("/v1/agent/service/register", r#"{"Name": "other"}"#).map(drop))?;
     client.kill()?;
     cluster.servers[0].restart()?;
     cluster.clients[0].restart()?;
 
-    until("the end of one loss", || {
-        let status = cluster.manage("status")?;
-        wait::check(!status.contains("wiki") && status.contains("no instance left"), || status)
-    })?;
+    until("the end of the losses", || has_status(&cluster, 0))?;
     until("the cleanup", || {
         let ids = fs::read_to_string(&file)?;
-        wait::check(ids == r#"["shop"]"#, || ids)
+        wait::check(ids == r#"["blog"]"#, || ids)
     })
 }
 
@@ -174,7 +181,8 @@ fn dead_servers_of_five_stay_failed_until_a_new_one_replaces_them() -> Result<()
     cluster.servers.push(second);
     until("the vote of the one that has returned", || has_voters(&cluster, 4))?;
     let mut third = cluster.servers.pop().ok_or("no server")?;
-    third.leave()?;
+    third.cli().run("leave")?;
+    third.ended()?;
     until("its leave", || lacks_node(&cluster, &third.name))?;
     third.restart()?;
     cluster.servers.push(third);

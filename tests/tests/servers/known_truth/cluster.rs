@@ -52,6 +52,12 @@ pub fn enable_alerts(cluster: &Cluster) -> Result<()> {
         let critical = cluster.get("/v1/health/state/critical")?;
         wait::check(list(&critical).is_empty(), || critical.to_string())
     })?;
+    // The servers get the receiver one after the other, and those without it are a problem meanwhile.
+    cluster.enable_alerts("10m")?;
+    wait::until("a receiver on all servers", SETTLE_TIMEOUT, || {
+        let status = cluster.manage("status")?;
+        wait::check(!status.contains("no alerts are sent"), || status)
+    })?;
     cluster.enable_alerts(&format!("{}s", AFTER.as_secs()))
 }
 
