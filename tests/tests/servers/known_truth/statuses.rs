@@ -73,9 +73,8 @@ fn first_relapse(truth: &Truth, subject: &Subject) -> Option<String> {
             right_since = NEVER;
         } else if last.shows_down(subject) != is_down {
             right_since = probe.time;
-        } else if right_since == NEVER && !is_node && !truth.has_fault(&[Fault::CutOff], probe.time..probe.time) {
-            // The catalog has not changed, so the write of a short failure or recovery may still be under way. If a server is
-            // cut off, that lasts until it is back.
+        } else if right_since == NEVER && !is_node {
+            // The catalog has not changed, so the write of a short failure or recovery may still be under way.
             right_since = truth.after_working(probe.time, NOTICE);
         }
     }
