@@ -23,6 +23,8 @@ pub struct Definitions {
     files: BTreeMap<(DefinitionKind, String), String>,
     /// Kinds and ids of those that were left out.
     wrong: BTreeSet<(DefinitionKind, String)>,
+    /// Whether a service was left out that has neither an id nor a name.
+    has_nameless_service: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +65,11 @@ impl Definitions {
     /// Whether a definition of the service with this id was left out.
     pub fn refused_service(&self, id: &str) -> bool {
         self.wrong.contains(&(DefinitionKind::Service, id.to_owned()))
+    }
+
+    /// The same, or a service was left out whose id is unknown.
+    pub fn may_have_refused_service(&self, id: &str) -> bool {
+        self.has_nameless_service || self.refused_service(id)
     }
 
     /// Whether a definition of the check with this id was left out.
@@ -139,7 +146,10 @@ impl Definitions {
             Err(why) => {
                 self.first_refused_file.get_or_insert_with(|| position.file.to_owned());
                 self.refused.push(format!("{named}: {}", cut(why)));
-                id.into_iter().for_each(|id| self.mark_wrong(kind, id));
+                match id {
+                    Some(id) => self.mark_wrong(kind, id),
+                    None => self.has_nameless_service |= kind == DefinitionKind::Service,
+                }
             }
         }
     }

@@ -20,7 +20,7 @@ const CONFIGURED: &str = "configured-services.json";
 pub(crate) struct Removals {
     reaped: IdFile,
     configured: IdFile,
-    /// The services that the config files define now. As long as a definition is invalid, the former ones too.
+    /// The services that the config files define now, even if a definition is invalid.
     defined: BTreeSet<String>,
 }
 
@@ -43,10 +43,7 @@ impl Removals {
     pub async fn follow_config(&mut self, config: &Settings, handle: &Handle<AgentKind>) {
         let former = std::mem::take(&mut self.defined);
         self.defined = config.services.iter().map(|service| service.id.clone()).collect();
-        // An invalid definition may lack its ID, so it may be that of any former service.
-        if !config.definitions.refused.is_empty() {
-            self.defined.extend(former.iter().cloned());
-        }
+        self.defined.extend(former.iter().filter(|id| config.definitions.may_have_refused_service(id)).cloned());
         let deleted: Vec<String> = former.difference(&self.defined).cloned().collect();
         let _ = handle.with(move |agent, now| deleted.iter().for_each(|id| agent.retire_service(now, id))).await;
     }
