@@ -17,10 +17,24 @@ const QUIET: u64 = 15 * 60 * 1000;
 /// The prefix of the keys of [`order_key`].
 const ORDER_KEYS: &str = "lictor/restarts/";
 
-/// Returns the key that announces a restart by cable, whose reason the board cannot know. Its value is the [`Start::id`] of the
-/// start that this ends. It is a stored format.
+/// Returns the key that announces a restart by cable, whose reason the board cannot know. Its value is from [`order`].
+/// It is a stored format.
 pub fn order_key(node: &str) -> String {
     format!("{ORDER_KEYS}{}", node.to_ascii_lowercase())
+}
+
+/// Returns the value of an [`order_key`] that ends `start`: its ID, after that of the start before it if the `former` value has
+/// ended that one. The history may not have recorded that restart yet.
+pub fn order(former: &str, start: Start<'_>) -> String {
+    match former.split(' ').find(|id| start.count_since(id) == 1) {
+        Some(before) => format!("{before} {}", start.id),
+        None => start.id.to_owned(),
+    }
+}
+
+/// Whether the value of an [`order_key`] ends the start with this ID.
+pub fn is_ended_by(order: &[u8], id: &str) -> bool {
+    order.split(|byte| *byte == b' ').any(|ended| ended == id.as_bytes())
 }
 
 /// A start of a board.
@@ -35,7 +49,11 @@ pub struct Start<'a> {
 impl<'a> Start<'a> {
     /// Returns the latest start of a node. Firmware before 0.2 reports none.
     pub fn of(node: &NodeView<'a>) -> Option<Self> {
-        let value = node.meta?.get(START_KEY)?;
+        Start::parse(node.meta?.get(START_KEY)?)
+    }
+
+    /// Reads the value of a node's metadata.
+    pub fn parse(value: &'a str) -> Option<Self> {
         let (id, reason) = value.split_once(' ').unwrap_or((value, "unknown"));
         (!id.is_empty()).then_some(Start { id, reason })
     }
@@ -120,6 +138,14 @@ mod tests {
         assert_eq!([3, 17, 18].map(|now| is_problem(&[1, 2, 3], now)), [true, true, false]);
         assert_eq!([600, 1799, 1800].map(|now| is_problem(&[0, 300, 600], now)), [true, true, false]);
         assert!(!is_problem(&[0, 1440, 2880], 2880), "a timer switch restarts it once a day");
+    }
+
+    #[test]
+    fn an_order_keeps_the_one_just_before_it() {
+        let after = |former, id| order(former, Start { id, reason: "pin" });
+        assert_eq!([after("", "3"), after("3", "4"), after("3 4", "4"), after("3 4", "5")], ["3", "3 4", "3 4", "4 5"]);
+        assert_eq!([after("3 4", "6"), after("3 4", "1"), after("a1", "b2")], ["6", "1", "b2"]);
+        assert_eq!(["3", "4", "5", "34"].map(|id| is_ended_by(b"3 4", id)), [true, true, false, false]);
     }
 
     #[test]

@@ -182,10 +182,13 @@ impl Request<'_> {
         let is_repeated = self.intent == Intent::Add && change.before.is_admitted() && emulator.is(model);
         if is_repeated {
             change.keep_hardware();
-        } else if !is_same_board {
-            waiter.accept_present_start();
         }
-        waiter.announce_restart();
+        if is_same_board || is_repeated {
+            waiter.announce_restart();
+        } else {
+            waiter.accept_present_start();
+            joining::forget_restart(&self.access.client, &name);
+        }
         let path = folder::board(self.directory(), &name).join(BOARD_IMAGE);
         let previous = fs::read(&path).ok();
         let mut start = |context: &mut Context<'_>| -> Result<String, Error> {

@@ -6,13 +6,16 @@ use std::{
 };
 
 use agent_base::{
-    model::{PASSING, SERF_HEALTH, WARNING},
+    model::{DirEntry, PASSING, SERF_HEALTH, WARNING},
     text::one_line,
     url::escape_path,
 };
 use agent_core::agent::START_KEY;
 use agent_embedded::report::BOARD;
-use agent_health::{registration::UNREGISTERED, restarts};
+use agent_health::{
+    registration::UNREGISTERED,
+    restarts::{self, Start},
+};
 use serde_json::Value;
 
 use super::emulated::Emulator;
@@ -82,7 +85,7 @@ impl Seen {
     }
 }
 
-/// Takes back [`Waiter::announce_restart`], for a board that was not flashed.
+/// Takes back [`Waiter::announce_restart`], for a board that was not flashed, or for new hardware, which counts its starts from 1.
 pub(crate) fn forget_restart(client: &Client, name: &str) {
     let _ = client.delete(&order_path(name), &[]);
 }
@@ -100,6 +103,8 @@ pub(crate) struct Waiter<'a> {
     /// The start that the board has reported before. The servers need some seconds to notice that a board is off, so
     /// only another start shows that it has joined again.
     old_start: Option<String>,
+    /// The last start that the catalog has, also if the board is off.
+    last_start: String,
 }
 
 impl<'a> Waiter<'a> {
@@ -109,18 +114,20 @@ impl<'a> Waiter<'a> {
     /// The catalog cannot be read.
     pub fn new(client: &'a Client, name: &'a str, timeout: Duration, interrupt: &'a Interrupt) -> Result<Self, String> {
         let before = Seen::read(client, name).map_err(|error| format!("Error reading the catalog: {error}"))?;
-        let old_start =
-            Some(before.meta(START_KEY).to_owned()).filter(|start| !start.is_empty() && before.has_joined());
-        Ok(Waiter { client, name, timeout, interrupt, old_start })
+        let last_start = before.meta(START_KEY).to_owned();
+        let old_start = Some(last_start.clone()).filter(|start| !start.is_empty() && before.has_joined());
+        Ok(Waiter { client, name, timeout, interrupt, old_start, last_start })
     }
 
     /// Tells the servers that the next start is planned, because the board cannot know that. Without the right to that key, the
     /// restart only counts as unplanned.
     pub fn announce_restart(&self) {
-        if let Some(start) = &self.old_start {
-            let id = start.split(' ').next().unwrap_or_default();
-            let _ = self.client.put(&order_path(self.name), &[], id.to_owned());
-        }
+        let Some(start) = Start::parse(&self.last_start) else { return };
+        let path = order_path(self.name);
+        let former =
+            self.client.find::<Vec<DirEntry>>(&path, &[]).ok().flatten().and_then(|mut keys| keys.pop()?.value);
+        let order = restarts::order(&String::from_utf8_lossy(&former.unwrap_or_default().0), start);
+        let _ = self.client.put(&path, &[], order);
     }
 
     /// For a board that does not restart, or that has a new node.
