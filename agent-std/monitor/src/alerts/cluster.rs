@@ -5,7 +5,7 @@ use std::{collections::HashSet, time::Duration};
 use agent_base::{
     clock::{Clock, Elapsed, Now, UnixTime},
     log_seldom, long_work,
-    model::{ByteString, DirEntry, KvsRequest},
+    model::{ByteString, DirEntry, KvsRequest, PASSING},
 };
 use agent_config::AlertFormat;
 use agent_health::{Finding, ProblemKind};
@@ -18,7 +18,7 @@ use agent_store::{
 use tokio::time::timeout;
 
 use super::{
-    alert::Message,
+    alert::{Alert, Message},
     format::Style,
     outbox::Outbox,
     past::{Outcome, Past},
@@ -256,5 +256,10 @@ fn index(state: &State) -> u64 {
 
 fn stored(state: &State) -> Record {
     let bytes = state.kv(ALERTS_KEY).1.and_then(|entry| Some(&entry.value.as_ref()?.0[..]));
-    Record::read(bytes, ALERTS_KEY).after_restore(state.restored_index())
+    Record::read(bytes, ALERTS_KEY).after_restore(state.restored_index(), |alert| passes(state, alert))
+}
+
+fn passes(state: &State, alert: &Alert) -> bool {
+    let (Some(node), Some(id)) = (state.node(&alert.node), alert.catalog_check()) else { return false };
+    node.checks.get(id).is_some_and(|check| check.status() == PASSING)
 }

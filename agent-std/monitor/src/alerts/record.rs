@@ -108,14 +108,19 @@ impl Record {
         self.reset.is_some_and(|time| *self == Record::placeholder(time))
     }
 
-    /// Returns it as a leader continues it. `index` is the store's index of its last restore.
+    /// Returns it as a leader continues it. `index` is the store's index of its last restore, and `passes` says whether the catalog
+    /// has the check of an alert as passing.
     ///
     /// A snapshot's record loses the open alerts of watched hosts. The leader checks these hosts
     /// at once, so only those that still fail get a new alert. An alert whose beginning is still queued stays, because it will
-    /// need an end.
-    pub fn after_restore(mut self, index: u64) -> Self {
+    /// need an end. One that has only waited for its end is not begun again.
+    pub fn after_restore(mut self, index: u64, passes: impl Fn(&Alert) -> bool) -> Self {
         if self.restored.unwrap_or(0) == index {
             return self;
+        }
+        let recovered: BTreeSet<_> = self.open.extract_if(.., |alert| passes(alert)).map(|alert| alert.key()).collect();
+        for batch in self.queue.iter_mut().filter(|batch| batch.status == Status::Firing) {
+            batch.alerts.retain(|alert| !recovered.contains(&alert.key()));
         }
         let beginnings = self.queue.iter().filter(|batch| batch.status == Status::Firing);
         let queued: BTreeSet<_> = beginnings.flat_map(|batch| &batch.alerts).map(Alert::key).collect();
@@ -210,7 +215,7 @@ pub mod tests {
         let queued = [alert("printer", watched::CHECK)];
         let backup = Alert { kind: agent_health::ProblemKind::Backup, ..alert("server-1", "") };
         let open = vec![alert("nas", watched::CHECK), queued[0].clone(), alert("db", "disk"), backup];
-        let kept = Record::new(open, &[], &queued).after_restore(1).open;
+        let kept = Record::new(open, &[], &queued).after_restore(1, |_| false).open;
         assert_eq!(Vec::from_iter(kept.iter().map(|alert| &alert.node)), ["printer", "db"]);
     }
 

@@ -8,7 +8,7 @@ use agent_store::state::{command::Command, history::Scope};
 use serde_json::json;
 
 use super::{EPOCH, Site, TICK};
-use crate::alerts::alert::Phase;
+use crate::alerts::alert::{Phase, Topic};
 
 /// Times for the new leader's first pass of the history. Its alerts take their first step at 32.4 s.
 const FIRST_PASSES: [u64; 3] = [32_000, 32_300, 32_500];
@@ -159,4 +159,28 @@ async fn a_restored_failure_waits_for_its_agent_after_two_crashes_but_not_after_
     assert!(!alerts_after_restore(&[16_000]).await, "an alert after one crash");
     assert!(!alerts_after_restore(&[1_000, 16_000]).await, "an alert after two crashes");
     assert!(alerts_after_restore(&[1_000, 1_000, 16_000]).await, "no alert after three crashes");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alert_that_only_waits_for_its_end_in_the_snapshot_does_not_begin_again() {
+    let mut site = Site::new(0);
+    site.after = Duration::from_secs(15);
+    site.network.set_time(EPOCH);
+    site.network.elect(Some(0));
+    run_until(&mut site, 0, 2_000).await;
+    set_check(&site, "critical");
+    run_until(&mut site, 0, 20_000).await;
+    set_check(&site, "passing");
+    run_until(&mut site, 0, 22_000).await;
+
+    let server = site.processes[0].as_ref().unwrap().server.clone();
+    let request = |op| SnapshotRequest { datacenter: server.datacenter().into(), op, ..<_>::default() };
+    let (_, archive) = server.snapshot(request(SnapshotRequest::SAVE), <_>::default()).await.unwrap();
+    run_until(&mut site, 0, 40_000).await;
+    server.snapshot(request(SnapshotRequest::RESTORE), archive).await.unwrap();
+    run_until(&mut site, 0, 200_000).await;
+
+    let about_disk =
+        site.seen.messages.iter().filter(|(_, message)| message.alerts.iter().any(|it| it.check == "disk"));
+    assert_eq!(Vec::from_iter(about_disk.map(|(_, message)| message.topic)), [Topic::Firing, Topic::Recovered]);
 }
