@@ -44,7 +44,7 @@ use crate::{
 };
 
 pub(crate) mod denied;
-mod first_runs;
+pub(crate) mod first_runs;
 pub(crate) mod first_sync;
 pub(crate) mod from_consul;
 mod id_file;
