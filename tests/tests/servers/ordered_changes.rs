@@ -71,17 +71,20 @@ fn a_service_whose_file_was_deleted_is_retired_and_an_invalid_one_is_not() -> Re
     // The first start finds no server, so the second one must still know what was deleted.
     cluster.servers[0].kill()?;
     let client = &mut cluster.clients[0];
-    client.set(&json!({"services": [{"name": "blog"}]}))?;
+    client.set(&json!({"services": [{"name": "shop", "check": {"http": "http://127.0.0.1:9/"}}]}))?;
     client.restart()?;
     until("its start", || client.http.put("/v1/agent/service/register", r#"{"Name": "other"}"#).map(drop))?;
     client.kill()?;
     cluster.servers[0].restart()?;
     cluster.clients[0].restart()?;
 
-    until("the end of the losses", || has_status(&cluster, 0))?;
+    until("the end of one loss", || {
+        let status = cluster.manage("status")?;
+        wait::check(!status.contains("wiki") && status.contains("no instance left"), || status)
+    })?;
     until("the cleanup", || {
         let ids = fs::read_to_string(&file)?;
-        wait::check(ids == r#"["blog"]"#, || ids)
+        wait::check(ids == r#"["shop"]"#, || ids)
     })
 }
 
@@ -131,10 +134,13 @@ fn new_settings_by_cable_are_planned_restarts_and_a_power_cut_is_not() -> Result
         }
         cluster.run("device stop oven")?;
         cluster.run("device start oven")?;
-        until("four restarts", || {
+        cluster.run("device stop oven")?;
+        cluster.node("oven").wait_for_check("serfHealth", "critical")?;
+        cluster.run("device set oven -node-meta=room:hall")?;
+        until("five restarts", || {
             let restarts = history(&cluster)?.into_iter().filter(|entry| entry["Type"] == "restart");
             let statuses = Vec::from_iter(restarts.map(|entry| text(&entry, "Status").to_owned()));
-            wait::check(statuses == ["warning", "passing", "passing", "passing"], || format!("{statuses:?}"))
+            wait::check(statuses == ["passing", "warning", "passing", "passing", "passing"], || format!("{statuses:?}"))
         })
     })();
     // This ends the emulator.
@@ -160,6 +166,22 @@ fn a_failure_outlasts_a_restart_that_changes_the_service() -> Result<()> {
     })
 }
 
+#[test]
+fn an_alias_does_not_pass_on_an_initial_status_after_a_crash() -> Result<()> {
+    let check = json!({"args": ["sh", "-c", "sleep 4; exit 2"], "interval": "1h", "status": "passing"});
+    let alias = json!({"alias_service": "db", "status": "passing"});
+    let services = json!([{"name": "db", "check": check}, {"name": "shop", "check": alias}]);
+    let settings = json!({"services": services, "enable_local_script_checks": true});
+    let mut server = Cluster::plain().settings(settings).start_server()?;
+    server.node(&server.name).wait_for_check("service:shop", "critical")?;
+    server.kill()?;
+    server.restart()?;
+    let has_failed = |path: &str| has(&server.http.get(path)?.to_string(), r#""Status":"critical""#);
+    until("its start", || server.http.get("/v1/health/checks/shop").map(drop))?;
+    wait::holds("the failure", Duration::from_secs(6), || has_failed("/v1/health/checks/shop"))?;
+    until("its result", || has_failed("/v1/agent/checks?filter=ServiceID==shop"))
+}
+
 /// Kills a follower, and returns it once the catalog has it as failed.
 fn kill_follower(cluster: &mut Cluster) -> Result<Agent> {
     let follower = (cluster.leader()? + 1) % cluster.servers.len();
@@ -173,6 +195,9 @@ fn kill_follower(cluster: &mut Cluster) -> Result<Agent> {
 fn dead_servers_of_five_stay_failed_until_a_new_one_replaces_them() -> Result<()> {
     let autopilot = json!({"autopilot": {"server_stabilization_time": "1s"}, "services": [{"name": "files"}]});
     let mut cluster = Cluster::plain().servers(5).settings(autopilot).start()?;
+    for server in &cluster.servers {
+        cluster.node(&server.name).wait_for_service("files")?;
+    }
     let first = kill_follower(&mut cluster)?;
     let mut second = kill_follower(&mut cluster)?;
     until("the removal of their votes", || has_voters(&cluster, 3))?;
