@@ -208,6 +208,12 @@ impl<'a> Check<'a> {
         (self.slot.good, self.slot.bad) != (0, 0)
     }
 
+    /// Whether it only counts as healthy because of its initial status. The catalog may have a failure from before the start.
+    #[cfg(feature = "ordering")]
+    pub fn is_presumed_healthy(&self) -> bool {
+        self.slot.is_presumed_healthy()
+    }
+
     /// When a TTL check expires, or any time in the past once it has. `None`: it is of another type.
     pub fn expires_at(&self) -> Option<Instant> {
         (self.slot.check_type == CheckType::Ttl).then_some(self.slot.due)

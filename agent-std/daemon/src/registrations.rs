@@ -44,7 +44,7 @@ use crate::{
 };
 
 pub(crate) mod denied;
-pub(crate) mod first_runs;
+mod first_runs;
 pub(crate) mod first_sync;
 pub(crate) mod from_consul;
 mod id_file;
@@ -392,7 +392,7 @@ impl Local {
             datacenter: self.config.datacenter.clone(),
         });
         let (handle, rpc, own, token) = (self.handle.clone(), self.rpc.clone(), self.own.clone(), check.token.clone());
-        HostJob::CheckFunction(Arc::new(move |_| {
+        HostJob::Alias(Arc::new(move || {
             let (alias, handle, rpc) = (alias.clone(), handle.clone(), rpc.clone());
             let token = if token.is_empty() { own.default() } else { token.expose().to_owned() };
             Box::pin(async move { alias::look(&alias, &handle, &rpc, token).await })

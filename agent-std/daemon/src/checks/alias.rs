@@ -1,22 +1,10 @@
 //! Alias checks. Such a check has the health of another service, or of a whole node, in this datacenter.
 
-use std::time::Duration;
-
 use agent_base::model::{HealthCheck, HealthChecksReply, NodeRequest, NodeServicesReply, QueryOptions};
-use agent_core::{checks::Health, local::Check};
+use agent_core::checks::Health;
 use agent_rpc::{Rpc, RpcError};
-use tokio::time::{sleep, timeout};
 
-use crate::{
-    driver::{AgentKind, Handle},
-    local::ALIAS_TIMEOUT,
-    registrations::first_runs::is_presumed_healthy,
-};
-
-/// The first run waits this long for the first results of local checks. It must end before its own timeout.
-const LONGEST_WAIT: Duration = ALIAS_TIMEOUT.saturating_sub(Duration::from_secs(1));
-/// Time between two looks at them.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+use crate::driver::{AgentKind, Handle};
 
 /// The target of an alias check.
 #[derive(Clone)]
@@ -33,36 +21,37 @@ pub(crate) struct Alias {
     pub datacenter: String,
 }
 
-/// Runs the check once, and returns its health and output.
-pub(crate) async fn look(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, token: String) -> (Health, String) {
-    let looked = if alias.node.eq_ignore_ascii_case(&alias.own_node) {
-        let _ = timeout(LONGEST_WAIT, first_results(alias, handle)).await;
-        Ok(here(alias, handle).await)
-    } else {
-        elsewhere(alias, rpc, token).await
-    };
+/// Runs the check once, and returns its health and output. It has no result while it would only pass by the initial status of a local
+/// check, because that would end its failure from before the start.
+pub(crate) async fn look(
+    alias: &Alias,
+    handle: &Handle<AgentKind>,
+    rpc: &Rpc,
+    token: String,
+) -> Option<(Health, String)> {
+    if !alias.node.eq_ignore_ascii_case(&alias.own_node) {
+        return Some(verdict(alias, elsewhere(alias, rpc, token).await));
+    }
+    // This comes first, so that a result between the two reads is seen.
+    let is_presumed = follows_presumed_check(alias, handle).await;
+    let (health, output) = verdict(alias, Ok(here(alias, handle).await));
+    (health != Health::Passing || !is_presumed).then_some((health, output))
+}
+
+async fn follows_presumed_check(alias: &Alias, handle: &Handle<AgentKind>) -> bool {
+    let Alias { id, service, .. } = alias.clone();
+    let found = handle.with(move |agent, _| {
+        let mut followed = agent.local().checks_of(&service).chain(agent.local().checks_of(""));
+        followed.any(|check| check.id() != id && check.is_presumed_healthy())
+    });
+    found.await.unwrap_or_default()
+}
+
+fn verdict(alias: &Alias, looked: Result<Option<Vec<HealthCheck>>, RpcError>) -> (Health, String) {
     match looked {
         Ok(Some(checks)) => judge(alias, &checks),
         Ok(None) => (Health::Critical, format!("Service {} could not be found on node {}", alias.service, alias.node)),
         Err(error) => (Health::Critical, format!("Failure checking aliased node or service: {error}")),
-    }
-}
-
-/// Waits while neither the alias nor a check that counts for it has a result. The initial status of that check would replace the alias's
-/// failure from before the start. Other aliases are left out, because they may wait for this one.
-async fn first_results(alias: &Alias, handle: &Handle<AgentKind>) {
-    loop {
-        let Alias { id, service, .. } = alias.clone();
-        let must_wait = handle.with(move |agent, _| {
-            let local = agent.local();
-            let is_awaited = |check: Check<'_>| is_presumed_healthy(&check) && check.kind() != "alias";
-            local.check(&id).is_some_and(|own| !own.has_run())
-                && local.checks_of(&service).chain(local.checks_of("")).any(is_awaited)
-        });
-        if !must_wait.await.unwrap_or_default() {
-            return;
-        }
-        sleep(POLL_INTERVAL).await;
     }
 }
 

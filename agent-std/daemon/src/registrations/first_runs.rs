@@ -37,11 +37,6 @@ impl Local {
     }
 }
 
-/// Whether a check only counts as healthy because of its initial status.
-pub(crate) fn is_presumed_healthy(check: &Check<'_>) -> bool {
-    runs(check) && lacks_result(check) && !is_critical(check)
-}
-
 fn is_critical(check: &Check<'_>) -> bool {
     check.health() == Health::Critical
 }
