@@ -23,8 +23,8 @@ pub struct Definitions {
     files: BTreeMap<(DefinitionKind, String), String>,
     /// Kinds and ids of those that were left out.
     wrong: BTreeSet<(DefinitionKind, String)>,
-    /// Whether a service was left out that has neither an id nor a name.
-    has_nameless_service: bool,
+    /// The names of the services that were left out and have no id. A missing name is empty.
+    names_without_id: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,9 +67,9 @@ impl Definitions {
         self.wrong.contains(&(DefinitionKind::Service, id.to_owned()))
     }
 
-    /// The same, or a service was left out whose id is unknown.
-    pub fn may_have_refused_service(&self, id: &str) -> bool {
-        self.has_nameless_service || self.refused_service(id)
+    /// Whether a service was left out that has no id, and whose name is none of these `ids`. Its mistake may be in the key `id`.
+    pub fn refused_unknown_service(&self, ids: &BTreeSet<String>) -> bool {
+        !self.names_without_id.is_subset(ids)
     }
 
     /// Whether a definition of the check with this id was left out.
@@ -134,6 +134,7 @@ impl Definitions {
         let name = field("name").or(field("id")).map_or_else(String::new, |name| format!(" {name:?}"));
         let named = format!("{}: {}{name}", position.file, position.path);
         let id = field("id").or(field("name")).map(str::to_owned);
+        let is_service_without_id = kind == DefinitionKind::Service && field("id").is_none();
         let (checked, list) = match kind {
             DefinitionKind::Service => (self.service(position, value), &mut right.services),
             DefinitionKind::Check => (self.check(position, value), &mut right.checks),
@@ -146,10 +147,10 @@ impl Definitions {
             Err(why) => {
                 self.first_refused_file.get_or_insert_with(|| position.file.to_owned());
                 self.refused.push(format!("{named}: {}", cut(why)));
-                match id {
-                    Some(id) => self.mark_wrong(kind, id),
-                    None => self.has_nameless_service |= kind == DefinitionKind::Service,
+                if is_service_without_id {
+                    self.names_without_id.insert(id.clone().unwrap_or_default());
                 }
+                id.into_iter().for_each(|id| self.mark_wrong(kind, id));
             }
         }
     }

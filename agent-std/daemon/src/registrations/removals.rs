@@ -43,7 +43,8 @@ impl Removals {
     pub async fn follow_config(&mut self, config: &Settings, handle: &Handle<AgentKind>) {
         let former = std::mem::take(&mut self.defined);
         self.defined = config.services.iter().map(|service| service.id.clone()).collect();
-        self.defined.extend(former.iter().filter(|id| config.definitions.may_have_refused_service(id)).cloned());
+        let may_be_any = config.definitions.refused_unknown_service(&former);
+        self.defined.extend(former.iter().filter(|id| may_be_any || config.definitions.refused_service(id)).cloned());
         let deleted: Vec<String> = former.difference(&self.defined).cloned().collect();
         let _ = handle.with(move |agent, now| deleted.iter().for_each(|id| agent.retire_service(now, id))).await;
     }
