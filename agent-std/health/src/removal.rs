@@ -116,7 +116,7 @@ impl Found<'_> {
             may_be_denied: self.node.is_none(),
             ..Step::of_node(self.name, "PUT", "/v1/catalog/deregister".to_owned())
         };
-        let keys = [Step::forget_id(self.name), Step::forget_key(self.name, &crate::restarts::order_key(self.name))];
+        let keys = [Step::forget_id(self.name), Step::forget_restarts(self.name)];
         self.member.map(Step::prune).into_iter().chain([deregister]).chain(keys).collect()
     }
 }
@@ -132,6 +132,11 @@ impl Step {
     /// a leave, and only counts while the node is missing.
     pub fn forget_id(name: &str) -> Self {
         Step::forget_key(name, &id_key(name))
+    }
+
+    /// Deletes the key that announces restarts by cable. The next board with this name counts its starts from 1.
+    pub fn forget_restarts(name: &str) -> Self {
+        Step::forget_key(name, &crate::restarts::order_key(name))
     }
 
     fn forget_key(name: &str, key: &str) -> Self {

@@ -58,8 +58,8 @@ fn a_service_whose_file_was_deleted_is_retired_and_an_invalid_one_is_not() -> Re
     lose(&cluster, &name, "shop")?;
     lose(&cluster, &name, "wiki")?;
 
-    // The invalid definition has no name, so it may be that of either service.
-    cluster.clients[0].set(&json!({"services": [{"nme": "shop"}, {"name": "blog"}]}))?;
+    // The invalid definition has no ID, so it may be that of either service.
+    cluster.clients[0].set(&json!({"services": [{"idd": "shop", "name": "store"}, {"name": "blog"}]}))?;
     cluster.clients[0].restart()?;
     cluster.node(&name).wait_for_service("blog")?;
     wait::holds("both losses", Duration::from_secs(2), || {
@@ -141,7 +141,14 @@ fn new_settings_by_cable_are_planned_restarts_and_a_power_cut_is_not() -> Result
             let restarts = history(&cluster)?.into_iter().filter(|entry| entry["Type"] == "restart");
             let statuses = Vec::from_iter(restarts.map(|entry| text(&entry, "Status").to_owned()));
             wait::check(statuses == ["passing", "warning", "passing", "passing", "passing"], || format!("{statuses:?}"))
-        })
+        })?;
+
+        // A spare counts its starts from 1, so the former orders must not apply to it.
+        cluster.run("device stop oven")?;
+        has(&cluster.run("kv get -keys lictor/restarts/")?, "oven")?;
+        cluster.run("device replace oven -force -out=spare.img")?;
+        let orders = cluster.run("kv get -keys lictor/restarts/")?;
+        wait::check(orders.is_empty(), || orders)
     })();
     // This ends the emulator.
     cluster.run("device remove oven")?;
@@ -168,11 +175,10 @@ fn a_failure_outlasts_a_restart_that_changes_the_service() -> Result<()> {
 
 #[test]
 fn an_alias_does_not_pass_on_an_initial_status_after_a_crash() -> Result<()> {
-    let check = json!({"args": ["sh", "-c", "sleep 4; exit 2"], "interval": "1h", "status": "passing"});
-    let alias = json!({"alias_service": "db", "status": "passing"});
-    let services = json!([{"name": "db", "check": check}, {"name": "shop", "check": alias}]);
-    let settings = json!({"services": services, "enable_local_script_checks": true});
-    let mut server = Cluster::plain().settings(settings).start_server()?;
+    let check = json!({"tcp": "127.0.0.1:9", "interval": "1s", "failures_before_critical": 5, "status": "passing"});
+    let alias = |name, target| json!({"name": name, "check": {"alias_service": target, "status": "passing"}});
+    let services = json!([{"name": "db", "check": check}, alias("api", "db"), alias("shop", "api")]);
+    let mut server = Cluster::plain().settings(json!({"services": services})).start_server()?;
     server.node(&server.name).wait_for_check("service:shop", "critical")?;
     server.kill()?;
     server.restart()?;

@@ -187,7 +187,6 @@ impl Request<'_> {
             waiter.announce_restart();
         } else {
             waiter.accept_present_start();
-            joining::forget_restart(&self.access.client, &name);
         }
         let path = folder::board(self.directory(), &name).join(BOARD_IMAGE);
         let previous = fs::read(&path).ok();

@@ -85,7 +85,7 @@ impl Seen {
     }
 }
 
-/// Takes back [`Waiter::announce_restart`], for a board that was not flashed, or for new hardware, which counts its starts from 1.
+/// Takes back [`Waiter::announce_restart`], for a board that was not flashed.
 pub(crate) fn forget_restart(client: &Client, name: &str) {
     let _ = client.delete(&order_path(name), &[]);
 }

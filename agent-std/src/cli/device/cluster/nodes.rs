@@ -123,6 +123,7 @@ impl Nodes {
         });
         client.put_object("/v1/catalog/register", &node)?;
         take(client, &Step::forget_id(name))?;
+        take(client, &Step::forget_restarts(name))?;
         let Some(member) = self.member(name) else { return Ok(()) };
         prune(client, member)?;
         // `force-leave` also removes a node that has never joined.
