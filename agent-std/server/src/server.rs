@@ -156,6 +156,8 @@ pub(super) struct Shared {
     pub snapshots: snapshot::SnapshotSlots,
     /// Tells the leader's task that this server has restored an archive.
     pub restored: tokio::sync::Notify,
+    /// The names of the servers that the catalog had just before that restore.
+    pub servers_before_restore: Mutex<HashSet<String>>,
     /// Each restore holds it for reading while it proposes its pieces.
     pub restoring: tokio::sync::RwLock<()>,
     /// How far a leader is known to have recorded the history.
@@ -189,6 +191,7 @@ impl Server {
                 requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
                 snapshots: snapshot::SnapshotSlots::default(),
                 restored: tokio::sync::Notify::new(),
+                servers_before_restore: Mutex::default(),
                 restoring: <_>::default(),
                 recorded: Mutex::default(),
                 clock_error: Mutex::default(),

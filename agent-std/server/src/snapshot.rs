@@ -17,6 +17,7 @@ use agent_base::{
     model::{QueryMeta, SnapshotReply, SnapshotRequest},
     msgpack,
     spool::Spool,
+    sync::lock,
     text::uuid,
     time::{unix_millis, unix_now},
 };
@@ -250,6 +251,8 @@ impl Server {
         };
         overlap((0..count).map(propose)).await?;
         self.store().has_read(&id, count as u64).await;
+        let servers = self.store().state().instances("consul").1.map(|(entry, _)| entry.node.node.clone()).collect();
+        *lock(&self.shared.servers_before_restore) = servers;
         self.complete(piece(count, end, true)).await?;
         self.sessions().restart(&self.store().state());
         self.shared.restored.notify_one();

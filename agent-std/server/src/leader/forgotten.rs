@@ -8,6 +8,7 @@ use std::{collections::HashSet, time::Duration};
 use agent_base::{
     member::MemberInfo,
     model::{CRITICAL, RegisterRequest, SERF_HEALTH},
+    sync::lock,
 };
 use agent_core::pool::MemberStatus;
 use agent_health::NodeKind;
@@ -65,11 +66,14 @@ impl Leader {
     }
 
     /// Follows a restore, whose catalog may be days old, or from another cluster. Its absent boards have failed. Its servers that
-    /// this cluster lacks were replaced, unless they had failed already. Only this moment can tell those from servers that fail later.
+    /// this cluster lacks were replaced, unless they had failed already, or the catalog had them until now. Only this moment can tell
+    /// those from servers that fail later.
     pub(super) async fn reconcile_restored(&self, members: &[MemberInfo]) -> Result<(), RpcError> {
         let (servers, _) = self.server.consensus().configuration();
+        let before = std::mem::take(&mut *lock(&self.server.shared.servers_before_restore));
         let is_ours = |entry: &NodeEntry| {
-            servers.iter().any(|own| own.id.eq_ignore_ascii_case(&entry.node.id) || own.name == entry.node.node)
+            before.contains(&entry.node.node)
+                || servers.iter().any(|own| own.id.eq_ignore_ascii_case(&entry.node.id) || own.name == entry.node.node)
         };
         let state = self.server.store().state();
         let absent = forgotten(&state, members);

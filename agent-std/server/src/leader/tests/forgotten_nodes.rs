@@ -2,7 +2,7 @@
 
 use agent_base::{
     clock::StoredTime,
-    model::{Recorded, StoredEntry},
+    model::{Recorded, SnapshotRequest, StoredEntry},
 };
 use agent_store::state::history::{FORMAT, HistoryChange, Scope, Update};
 use tokio::time::sleep;
@@ -152,5 +152,13 @@ async fn only_a_restore_removes_an_absent_server_at_once() {
     was_server("dead").await;
     sleep(3 * RECONCILE_INTERVAL).await;
     assert_eq!(health(&server, "dead").0, CRITICAL);
+
+    // This one is healthy in the snapshot, and has lost its vote since.
+    was_server("dead-later").await;
+    let request = |op| SnapshotRequest { datacenter: server.datacenter().into(), op, ..<_>::default() };
+    let (_, archive) = server.snapshot(request(SnapshotRequest::SAVE), <_>::default()).await.unwrap();
+    server.snapshot(request(SnapshotRequest::RESTORE), archive).await.unwrap();
+    sleep(3 * RECONCILE_INTERVAL).await;
+    assert_eq!(["dead", "dead-later"].map(|name| health(&server, name).0), [CRITICAL; 2]);
     task.abort();
 }
