@@ -84,7 +84,8 @@ fn first_relapse(truth: &Truth, subject: &Subject) -> Option<String> {
 }
 
 /// Whether `probe` shows a true failure or recovery that a cut-off has held up, and that the next change follows at once. No agent can
-/// take back a write that is in the network. A write that comes after the later one is no such case, because nothing corrects it.
+/// take back a write that is in the network. A machine's write that comes after the later one is no such case, because nothing corrects it
+/// at once. That of a board would look the same, so the board has no such exception.
 fn is_delayed_in_order(truth: &Truth, subject: &Subject, probe: &Probe) -> bool {
     let shown = probe.shows_down(subject);
     let mut cuts = truth.faults_of(&[Fault::CutOff]);
@@ -101,7 +102,10 @@ fn is_delayed_in_order(truth: &Truth, subject: &Subject, probe: &Probe) -> bool 
     };
     let is_new = truth.probes_in(change..probe.time).all(|earlier| earlier.shows_down(subject) != shown);
     let mut next = truth.probes_in(probe.time..truth.after_working(probe.time, RESOLUTION));
-    subject.source == Source::Agent && is_new && next.any(|next| next.shows_down(subject) != shown)
+    subject.source == Source::Agent
+        && subject.node != BOARD
+        && is_new
+        && next.any(|next| next.shows_down(subject) != shown)
 }
 
 /// Whether the right status of a subject has changed in `span`, or was unknown.
