@@ -11,6 +11,7 @@ use agent_core::{
     time::Duration as CoreDuration,
     wire::{crypt::Key, push_pull::Clocks},
 };
+use agent_rpc::acl::own_tokens::OwnTokens;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::{
@@ -143,6 +144,8 @@ pub(super) async fn drive(
         sync: !core.config.lictor.serf_only,
         dns: Rules::new(&core.domain, &core.datacenter),
     };
+    let tokens = OwnTokens::new(&core.config);
+    let (agent_token, default_token) = (tokens.agent(), tokens.default());
     let clock = Clock::start();
     let mut heap = AgentHeap::new(PoolSizes::default());
     let networks = core_types::networks(&core.config.allowed_members.lan);
@@ -150,6 +153,8 @@ pub(super) async fn drive(
     let mut agent = Agent::new(&config, regions, seed, clock.now())?;
     agent.index_local(index)?;
     agent.admit_only(&networks);
+    // The first read of the catalog may be encoded at once. Without a token, it would not see the services of this node.
+    agent.set_tokens(clock.now(), &agent_token, &default_token);
     agent.number_writes(rand::random());
     driver::run::<AgentKind>(agent, clock, sockets, host, inbox).await;
     Ok(())

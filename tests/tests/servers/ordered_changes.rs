@@ -88,6 +88,25 @@ fn a_service_whose_file_was_deleted_is_retired_and_an_invalid_one_is_not() -> Re
     })
 }
 
+/// A service whose check has left the catalog before it looks healthy, and is not lost.
+#[test]
+fn with_acls_an_invalid_service_leaves_the_catalog_before_its_check() -> Result<()> {
+    let services = |key: &str| {
+        let check = json!({"tcp": "127.0.0.1:9", key: "1s"});
+        json!({"services": [{"name": "shop", "token": ROOT, "check": check}]})
+    };
+    let mut cluster = Cluster::plain().acls().settings(services("interval")).start()?;
+    cluster.node(&cluster.server().name).wait_for_check("service:shop", "critical")?;
+    let server = &mut cluster.servers[0];
+    server.terminate()?;
+    server.set(&services("intervall"))?;
+    server.restart()?;
+    until("the removal", || has(&server.log(), "Deregistered service"))?;
+    let log = server.log();
+    let first = log.lines().find(|line| line.contains("Deregistered")).unwrap_or_default();
+    has(first, "Deregistered service")
+}
+
 #[test]
 fn deregister_ends_a_loss_and_its_alert_and_leaves_nothing_ongoing() -> Result<()> {
     let cluster = Cluster::plain().acls().alerts("1s").start()?;
