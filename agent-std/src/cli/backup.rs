@@ -59,7 +59,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let backup = take(context, &server)?;
     destination.write(context, &backup)?;
 
-    let (command, contents) = (server.command(context), backup.describe(context));
+    let (command, mut contents) = (server.command(context), backup.describe());
+    if backup.files.as_ref().map(contents::count_receivers) == Some(0) {
+        contents += &format!("\nWithout a receiver, the server sends no alerts. `{command} notify setup` sets one.");
+    }
     match destination {
         // The text must not become a part of the archive.
         Destination::StandardOutput => context.complain(&contents),

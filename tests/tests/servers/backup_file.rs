@@ -84,6 +84,7 @@ fn a_server_that_setup_starts_without_its_data_reports_the_loss() -> Result<()> 
     on_a_machine(&[
         run("sudo lictor setup && sudo lictor backup copy.tar && sudo lictor stop && rm -r /var/lib/lictor"),
         run("fails 'probably lost its data' sudo lictor setup"),
+        run("fails 'no receiver of alerts. If you have a newer file' sudo lictor setup"),
         ShowsInstead("server-1", "lictor status 2>&1 || true", "has lost its data"),
         // systemd starts it without a first token.
         run("sudo lictor stop && rm -r /var/lib/lictor && sudo systemctl enable --now lictor"),

@@ -8,20 +8,17 @@ use agent_health::NodeKind;
 use agent_store::state::State;
 
 use super::Backup;
-use crate::cli::{context::Context, local_time, own_server::saved_files::SavedFiles, snapshot};
+use crate::cli::{local_time, own_server::saved_files::SavedFiles, snapshot};
 
 /// Returns the time of a backup, and how many boards, hosts and receivers it has.
-pub(super) fn describe(context: &Context<'_>, backup: &Backup) -> String {
+pub(super) fn describe(backup: &Backup) -> String {
     let time = backup.time().map_or("an unknown time".to_owned(), local_time::show);
     let mut nodes = "data that this version cannot read".to_owned();
     // The snapshot was verified, and the text above covers a state that cannot be decoded.
     let _ = snapshot::examined(&backup.snapshot[..], |state| nodes = count_nodes(state));
     let receivers = match backup.files.as_ref().map(count_receivers) {
         None => "no config files".to_owned(),
-        Some(0) => format!(
-            "no receiver.\nWithout a receiver, the server sends no alerts. `{} notify setup` sets one",
-            context.product.command()
-        ),
+        Some(0) => "no receiver of alerts".to_owned(),
         Some(count) => format!("{} of alerts", counted(count, "receiver")),
     };
     format!("The backup is from {time}. It has {nodes} and {receivers}.")
@@ -48,7 +45,7 @@ fn count_nodes(state: &State) -> String {
 }
 
 /// Counts the different receivers of all servers. Each has at most one, which its last config file decides.
-fn count_receivers(files: &SavedFiles) -> usize {
+pub(super) fn count_receivers(files: &SavedFiles) -> usize {
     let mut receivers = BTreeMap::new();
     for (machine, name, file) in files.config_files() {
         let Some(values) = Format::of(name).and_then(|format| load::parse(&file.bytes, format).ok()) else { continue };

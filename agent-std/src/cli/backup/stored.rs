@@ -95,8 +95,8 @@ impl Backup {
     }
 
     /// Says when it was taken, and what it has.
-    pub fn describe(&self, context: &Context<'_>) -> String {
-        contents::describe(context, self)
+    pub fn describe(&self) -> String {
+        contents::describe(self)
     }
 
     /// When it was taken, in Unix milliseconds.

@@ -119,7 +119,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 fn open_backup(context: &mut Context<'_>, path: &str, home: &Home) -> Result<Backup, String> {
     let need = if folder::machines(&home.cluster()).is_empty() { Need::ClusterDirectory } else { Need::Data };
     let backup = Backup::open(context, Path::new(path), need)?;
-    context.say(&backup.describe(context));
+    context.say(&backup.describe());
     Ok(backup)
 }
 
@@ -222,12 +222,23 @@ fn follow_secrets(server: &mut Server) -> Result<(), String> {
 fn how_to_restore(context: &Context<'_>, server: &Server) -> String {
     format!(
         "The cluster knows nothing of its backups, so the server has probably lost its data. Restore your newest \
-         backup:\n\n    {}\n\nIf you have deleted the policy {} yourself, or to go on with the cluster as it is, delete {} \
+         backup:\n\n    {}\n\n{}If you have deleted the policy {} yourself, or to go on with the cluster as it is, delete {} \
          instead. A cluster without its data has also forgotten which tokens of agents were revoked.",
         restore_command(context, server),
+        describe_own_backup(context, server).unwrap_or_default(),
         BACKUP_POLICY,
         server.home.cluster().join(BACKUP_TOKEN).display()
     )
+}
+
+/// Says what the newest backup of the timer has. The user may have a newer file, of which the server knows nothing.
+fn describe_own_backup(context: &Context<'_>, server: &Server) -> Option<String> {
+    let opened =
+        cluster::silently(context, context.env, |silent| Backup::open(silent, &server.backup_dir(), Need::Data));
+    let (contents, command) = (opened.ok()?.describe(), context.product.command());
+    Some(format!(
+        "{contents} If you have a newer file from `{command} backup`, name that instead of the directory.\n\n"
+    ))
 }
 
 fn restore_command(context: &Context<'_>, server: &Server) -> String {

@@ -32,7 +32,7 @@ fn open(bytes: &[u8]) -> Opened {
         terminal: <_>::default(),
     };
     let backup = Backup::open(&mut context, &path, Need::ClusterDirectory);
-    let description = backup.as_ref().map(|backup| backup.describe(&context)).unwrap_or_default();
+    let description = backup.as_ref().map(|backup| backup.describe()).unwrap_or_default();
     Opened { backup, description, warnings: String::from_utf8(warnings).unwrap() }
 }
 
