@@ -530,6 +530,8 @@ impl Sync {
             Call::Push(key) if kind == ErrorKind::MissingService && local.renew_service(key) => {
                 (local.revived, local.dirty) = (true, true);
             }
+            // Its service is denied. A check that is held would be missing in the call that registers the service later.
+            Call::Push(key) if kind == ErrorKind::MissingService && key & CHECK != 0 => local.on_pushed(true),
             Call::Push(key) | Call::Drop(key) => {
                 self.refusal.get_or_insert(SyncProblem::Rejected);
                 self.held_until = self.held_until.min(retry_at(now, RETRY, rng, members));

@@ -191,6 +191,12 @@ fn a_check_whose_service_is_denied_is_not_repeated_at_once() {
     assert_eq!(node.sync.problem(), Some(SyncProblem::Denied), "a heartbeat may report it before the round ends");
     node.run();
     assert_eq!(node.server.take_methods(), ["Register"]);
+
+    // Without its check, the service would count as healthy.
+    node.sync.on_command(node.now);
+    node.run();
+    assert_eq!(node.server.take_methods(), ["NodeServiceList", "NodeChecks", "Register"]);
+    assert_eq!(node.server.checks[WEB]["Status"], "warning");
 }
 
 #[test]
