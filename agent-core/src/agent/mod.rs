@@ -373,16 +373,6 @@ impl<'m> Agent<'m> {
         self.settle(now);
     }
 
-    /// Ends the host's run of a check without a result. The check keeps its state, and runs again after its interval.
-    #[cfg(feature = "ordering")]
-    pub fn skip_check(&mut self, now: Instant, id: CheckId) {
-        let index = usize::from(id.slot);
-        if self.local.live_check(index).is_some_and(|slot| slot.generation == id.generation) {
-            self.check_run(now, index).on_host_skip();
-        }
-        self.settle(now);
-    }
-
     /// All members in any status. The local member comes first.
     pub fn members(&self) -> impl Iterator<Item = Member<'_>> {
         self.pool.members()

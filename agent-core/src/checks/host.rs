@@ -25,14 +25,6 @@ impl CheckRun<'_, '_> {
         }
     }
 
-    /// The host's run has ended without a result.
-    #[cfg(feature = "ordering")]
-    pub(crate) fn on_host_skip(&mut self) {
-        let Some(slot) = self.slot().filter(|slot| slot.check_type == CheckType::Host) else { return };
-        let interval = slot.interval;
-        self.local.schedule(self.index, self.now + interval);
-    }
-
     /// The host has not reported in time.
     pub(super) fn on_host_timeout(&mut self) {
         let Some(timeout) = self.slot().map(|slot| slot.timeout) else { return };

@@ -392,9 +392,15 @@ impl Local {
             datacenter: self.config.datacenter.clone(),
         });
         let (handle, rpc, own, token) = (self.handle.clone(), self.rpc.clone(), self.own.clone(), check.token.clone());
-        HostJob::Alias(Arc::new(move || {
+        HostJob::CheckFunction(Arc::new(move |_| {
             let (alias, handle, rpc) = (alias.clone(), handle.clone(), rpc.clone());
-            let token = if token.is_empty() { own.default() } else { token.expose().to_owned() };
+            let token = if alias.is_local() {
+                own.agent()
+            } else if token.is_empty() {
+                own.default()
+            } else {
+                token.expose().to_owned()
+            };
             Box::pin(async move { alias::look(&alias, &handle, &rpc, token).await })
         }))
     }

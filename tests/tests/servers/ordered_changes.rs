@@ -207,6 +207,15 @@ fn an_alias_does_not_pass_on_an_initial_status_after_a_crash() -> Result<()> {
     until("its result", || has_failed("/v1/agent/checks?filter=ServiceID==shop"))
 }
 
+#[test]
+fn an_alias_follows_an_initial_status_unless_the_catalog_has_a_result() -> Result<()> {
+    let check = json!({"tcp": "127.0.0.1:9", "interval": "1h", "failures_before_critical": 100, "status": "passing"});
+    let services = json!([{"name": "db", "check": check}, {"name": "shop", "check": {"alias_service": "db"}}]);
+    let checks = ["one", "other"].map(|name| json!({"name": name, "alias_service": "db", "status": "passing"}));
+    let server = Cluster::plain().settings(json!({"services": services, "checks": checks})).start_server()?;
+    server.node(&server.name).wait_for_check("service:shop", "passing")
+}
+
 /// Kills a follower, and returns it once the catalog has it as failed.
 fn kill_follower(cluster: &mut Cluster) -> Result<Agent> {
     let follower = (cluster.leader()? + 1) % cluster.servers.len();

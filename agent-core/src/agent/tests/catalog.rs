@@ -312,11 +312,6 @@ fn an_initial_status_does_not_replace_a_failure_from_before_the_start() {
     world.agent.run_check_by(world.now, "raid", world.now);
     world.pump();
     let id = world.agent.check_id("raid").unwrap();
-    world.agent.skip_check(world.now, id);
-    world.run(secs(60));
-    assert!(world.agent.local().check("raid").unwrap().is_presumed_healthy(), "a run without a result has counted");
-    assert_eq!(world.server.checks["raid"]["Status"], "critical");
-
     world.agent.handle_check(world.now, id, Health::Passing, "");
     world.pump();
     assert_eq!(world.server.checks["raid"]["Status"], "passing");

@@ -1,5 +1,7 @@
 //! Alias checks. Such a check has the health of another service, or of a whole node, in this datacenter.
 
+use std::collections::BTreeSet;
+
 use agent_base::model::{HealthCheck, HealthChecksReply, NodeRequest, NodeServicesReply, QueryOptions};
 use agent_core::checks::Health;
 use agent_rpc::{Rpc, RpcError};
@@ -21,33 +23,10 @@ pub(crate) struct Alias {
     pub datacenter: String,
 }
 
-/// Runs the check once, and returns its health and output. It has no result while it would only pass by the initial status of a local
-/// check, because that would end its failure from before the start.
-pub(crate) async fn look(
-    alias: &Alias,
-    handle: &Handle<AgentKind>,
-    rpc: &Rpc,
-    token: String,
-) -> Option<(Health, String)> {
-    if !alias.node.eq_ignore_ascii_case(&alias.own_node) {
-        return Some(verdict(alias, elsewhere(alias, rpc, token).await));
-    }
-    // This comes first, so that a result between the two reads is seen.
-    let is_presumed = follows_presumed_check(alias, handle).await;
-    let (health, output) = verdict(alias, Ok(here(alias, handle).await));
-    (health != Health::Passing || !is_presumed).then_some((health, output))
-}
-
-async fn follows_presumed_check(alias: &Alias, handle: &Handle<AgentKind>) -> bool {
-    let Alias { id, service, .. } = alias.clone();
-    let found = handle.with(move |agent, _| {
-        let mut followed = agent.local().checks_of(&service).chain(agent.local().checks_of(""));
-        followed.any(|check| check.id() != id && check.is_presumed_healthy())
-    });
-    found.await.unwrap_or_default()
-}
-
-fn verdict(alias: &Alias, looked: Result<Option<Vec<HealthCheck>>, RpcError>) -> (Health, String) {
+/// Runs the check once, and returns its health and output. `token` is for the checks of the alias's node.
+pub(crate) async fn look(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, token: String) -> (Health, String) {
+    let looked =
+        if alias.is_local() { here(alias, handle, rpc, token).await } else { elsewhere(alias, rpc, token).await };
     match looked {
         Ok(Some(checks)) => judge(alias, &checks),
         Ok(None) => (Health::Critical, format!("Service {} could not be found on node {}", alias.service, alias.node)),
@@ -56,12 +35,45 @@ fn verdict(alias: &Alias, looked: Result<Option<Vec<HealthCheck>>, RpcError>) ->
 }
 
 /// Returns the checks of this node that count, or `None` if the node does not have the service.
-async fn here(alias: &Alias, handle: &Handle<AgentKind>) -> Option<Vec<HealthCheck>> {
-    let checks = crate::core_types::checks_for(handle, alias.own_node.clone(), alias.service.clone()).await;
+///
+/// A check that only passes by its initial status has its last result in the catalog. That counts instead, or the alias would end
+/// a failure from before the start.
+async fn here(
+    alias: &Alias,
+    handle: &Handle<AgentKind>,
+    rpc: &Rpc,
+    token: String,
+) -> Result<Option<Vec<HealthCheck>>, RpcError> {
+    // This comes first, so that a result between the two reads is not missed.
+    let presumed = presumed_checks(alias, handle).await;
+    let mut checks = crate::core_types::checks_for(handle, alias.own_node.clone(), alias.service.clone()).await;
     let service = alias.service.clone();
     let exists = alias.is_seen(&checks)
         || handle.with(move |agent, _| agent.local().service(&service).is_some()).await.unwrap_or_default();
-    exists.then_some(checks)
+    if !presumed.is_empty() {
+        let options = QueryOptions { token, ..QueryOptions::default() };
+        let request = NodeRequest { datacenter: alias.datacenter.clone(), node: alias.node.clone(), options };
+        let reply: HealthChecksReply = rpc.call("Health.NodeChecks", &request).await?;
+        let mut listed = reply.health_checks.unwrap_or_default();
+        listed.retain(|check| presumed.contains(&check.check_id));
+        checks.retain(|own| listed.iter().all(|check| check.check_id != own.check_id));
+        checks.extend(listed);
+    }
+    Ok(exists.then_some(checks))
+}
+
+/// Returns the IDs of the local checks that count, and are only healthy by their initial status.
+async fn presumed_checks(alias: &Alias, handle: &Handle<AgentKind>) -> BTreeSet<String> {
+    let Alias { id, service, .. } = alias.clone();
+    let found = handle.with(move |agent, _| {
+        let local = agent.local();
+        // The aliases of a node count for each other, so their failure would never end.
+        let of_node = local.checks_of("").filter(|check| check.kind() != "alias");
+        let followed = local.checks_of(&service).filter(|_| !service.is_empty()).chain(of_node);
+        let presumed = followed.filter(|check| check.id() != id && check.is_presumed_healthy());
+        presumed.map(|check| check.id().to_owned()).collect()
+    });
+    found.await.unwrap_or_default()
 }
 
 /// Asks the servers for the checks of another node. Returns `None` if the node does not have the service.
@@ -82,6 +94,11 @@ async fn elsewhere(alias: &Alias, rpc: &Rpc, token: String) -> Result<Option<Vec
 }
 
 impl Alias {
+    /// Whether its target is on this agent's node.
+    pub fn is_local(&self) -> bool {
+        self.node.eq_ignore_ascii_case(&self.own_node)
+    }
+
     /// Whether `checks` are enough to tell that the target exists: the service has a check, or the alias is for a node
     /// only.
     fn is_seen(&self, checks: &[HealthCheck]) -> bool {

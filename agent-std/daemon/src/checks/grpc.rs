@@ -330,7 +330,7 @@ mod tests {
             let mut written = json!({"name": "a", "interval": "1s", "grpc": target, "grpc_use_tls": true});
             written.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
             let check = serde_json::from_value::<RawCheck>(written).unwrap().resolve(None, None).unwrap();
-            let (health, output) = job(&check.kind, security).unwrap().run(TIMEOUT, ()).await.unwrap();
+            let (health, output) = job(&check.kind, security).unwrap().run(TIMEOUT, ()).await;
             let wanted = if wrong.is_empty() { Health::Passing } else { Health::Critical };
             assert!(health == wanted && output.contains(wrong), "{more}: {output}");
             server.abort();

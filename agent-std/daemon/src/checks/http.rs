@@ -316,7 +316,7 @@ mod tests {
         (check["name"], check["interval"]) = ("a".into(), "1s".into());
         check["http"] = format!("http://{}/a/b", serve(&[response]).await).into();
         let check = serde_json::from_value::<RawCheck>(check).unwrap().resolve(None, None).unwrap();
-        job(&check.kind, 4096, &Security::default()).unwrap().run(Duration::from_secs(30), ()).await.unwrap()
+        job(&check.kind, 4096, &Security::default()).unwrap().run(Duration::from_secs(30), ()).await
     }
 
     fn redirect(location: impl AsRef<[u8]>) -> Vec<u8> {

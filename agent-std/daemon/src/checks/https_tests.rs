@@ -100,7 +100,7 @@ async fn checks_verify_certificates_by_default() {
         written.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         let raw: RawCheck = serde_json::from_value(written).unwrap();
         let check = raw.resolve(None, None).unwrap();
-        https_job(&check.kind, 4096, security).expect("an HTTPS check").run(TIMEOUT, ()).await.unwrap()
+        https_job(&check.kind, 4096, security).expect("an HTTPS check").run(TIMEOUT, ()).await
     };
     let (plain, own) =
         (Security::default(), authority.security("client", json!({"enable_agent_tls_for_checks": true})));

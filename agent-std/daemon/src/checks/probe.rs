@@ -140,7 +140,7 @@ mod tests {
     async fn run(mut definition: Value, limit: Duration) -> (Health, String) {
         (definition["name"], definition["interval"]) = ("a".into(), "1s".into());
         let check = serde_json::from_value::<RawCheck>(definition).unwrap().resolve(None, None).unwrap();
-        job(&check.kind, &Security::default()).unwrap().run(limit, ()).await.unwrap()
+        job(&check.kind, &Security::default()).unwrap().run(limit, ()).await
     }
 
     const LONG: Duration = Duration::from_secs(20);

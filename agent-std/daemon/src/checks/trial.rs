@@ -24,12 +24,10 @@ pub(crate) fn probe(check: &Check, security: &Security) -> Probe {
     Arc::new(move || {
         let (target, job) = (target.clone(), job.clone());
         Box::pin(async move {
-            let result = match job {
+            let (health, mut output) = match job {
                 Some(job) => job.run(timeout, ()).await,
-                None => None,
+                None => (Health::Critical, "only HTTP and TCP checks run here".to_owned()),
             };
-            let (health, mut output) =
-                result.unwrap_or_else(|| (Health::Critical, "only HTTP and TCP checks run here".to_owned()));
             output.truncate(output.floor_char_boundary(MAX_OUTPUT));
             Trial { target, status: health.as_str().to_owned(), output }
         })

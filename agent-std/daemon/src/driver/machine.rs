@@ -26,8 +26,8 @@ pub trait Machine: Send {
     fn fill_stream(&mut self, now: Instant, id: StreamId, out: &mut [u8]) -> usize;
     /// A name was looked up.
     fn handle_resolved(&mut self, now: Instant, ticket: Ticket, addresses: &[IpAddr]);
-    /// A check that the host runs has finished, perhaps without a result.
-    fn handle_check(&mut self, now: Instant, id: CheckId, result: Option<(Health, String)>);
+    /// A check that the host runs has finished.
+    fn handle_check(&mut self, now: Instant, id: CheckId, health: Health, output: &str);
     /// Returns what the driver has to do next.
     fn poll_output(&mut self, buf: &mut [u8]) -> Output<'_>;
     /// Starts a command.
@@ -129,11 +129,8 @@ impl Machine for Agent<'_> {
         Agent::handle_accept(self, now, port, from)
     }
 
-    fn handle_check(&mut self, now: Instant, id: CheckId, result: Option<(Health, String)>) {
-        match result {
-            Some((health, output)) => Agent::handle_check(self, now, id, health, &output),
-            None => self.skip_check(now, id),
-        }
+    fn handle_check(&mut self, now: Instant, id: CheckId, health: Health, output: &str) {
+        Agent::handle_check(self, now, id, health, output);
     }
 
     fn command(&mut self, now: Instant, command: Command<'_>) -> Result<Ticket, CommandError> {
@@ -164,7 +161,7 @@ impl Machine for Pool<'_> {
         Pool::handle_accept(self, now, from)
     }
 
-    fn handle_check(&mut self, _: Instant, _: CheckId, _: Option<(Health, String)>) {
+    fn handle_check(&mut self, _: Instant, _: CheckId, _: Health, _: &str) {
         // A pool has no checks.
     }
 

@@ -205,7 +205,7 @@ enum Input {
     Failed(StreamId, Option<JoinError>),
     Room(StreamId),
     Resolved(Ticket, Vec<IpAddr>),
-    Checked(CheckId, Option<(Health, String)>),
+    Checked(CheckId, Health, String),
 }
 
 /// An order for the task of a stream. If the sender is dropped, the task sends what it has and closes the stream.
@@ -329,7 +329,7 @@ fn take<M: Machine>(machine: &mut M, io: &mut Io, input: Input) {
             }
         }
         Input::Resolved(ticket, addresses) => machine.handle_resolved(now, ticket, &addresses),
-        Input::Checked(id, result) => machine.handle_check(now, id, result),
+        Input::Checked(id, health, output) => machine.handle_check(now, id, health, &output),
     }
 }
 
@@ -425,14 +425,14 @@ impl Io {
         let inputs = self.inputs.clone();
         let limit = Duration::from_micros(limit.as_micros());
         self.tasks.spawn(async move {
-            let result = match job {
+            let (health, output) = match job {
                 Some((job, turns)) => match turns.try_acquire_owned() {
                     Ok(turn) => job.run(limit, turn).await,
-                    Err(_) => Some((Health::Critical, "The last run was told to end and has not".to_string())),
+                    Err(_) => (Health::Critical, "The last run was told to end and has not".to_string()),
                 },
-                None => Some((Health::Critical, "what this check does is not known".to_string())),
+                None => (Health::Critical, "what this check does is not known".to_string()),
             };
-            let _ = inputs.send(Input::Checked(id, result)).await;
+            let _ = inputs.send(Input::Checked(id, health, output)).await;
         });
     }
 }
