@@ -212,8 +212,19 @@ fn an_alias_follows_an_initial_status_unless_the_catalog_has_a_result() -> Resul
     let check = json!({"tcp": "127.0.0.1:9", "interval": "1h", "failures_before_critical": 100, "status": "passing"});
     let services = json!([{"name": "db", "check": check}, {"name": "shop", "check": {"alias_service": "db"}}]);
     let checks = ["one", "other"].map(|name| json!({"name": name, "alias_service": "db", "status": "passing"}));
-    let server = Cluster::plain().settings(json!({"services": services, "checks": checks})).start_server()?;
-    server.node(&server.name).wait_for_check("service:shop", "passing")
+    let settings = json!({"services": services, "checks": checks, "leave_on_terminate": false});
+    let mut cluster = Cluster::plain().start()?;
+    let name = cluster.add_client(Program::Lictor, &settings)?.name.clone();
+    cluster.node(&name).wait_for_check("service:shop", "passing")?;
+
+    cluster.servers[0].kill()?;
+    let client = &mut cluster.clients[0];
+    client.kill()?;
+    client.restart()?;
+    until("its result without a server", || {
+        let checks = client.http.get("/v1/agent/checks")?;
+        wait::check(checks["service:shop"]["Status"] == "passing", || checks.to_string())
+    })
 }
 
 /// Kills a follower, and returns it once the catalog has it as failed.

@@ -1,12 +1,19 @@
 //! Alias checks. Such a check has the health of another service, or of a whole node, in this datacenter.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use agent_base::model::{HealthCheck, HealthChecksReply, NodeRequest, NodeServicesReply, QueryOptions};
 use agent_core::checks::Health;
 use agent_rpc::{Rpc, RpcError};
+use tokio::time::timeout;
 
-use crate::driver::{AgentKind, Handle};
+use crate::{
+    driver::{AgentKind, Handle},
+    local::ALIAS_TIMEOUT,
+};
+
+/// How long a local alias waits for the catalog. That covers an election, and ends before the timeout of the run.
+const CATALOG_TIMEOUT: Duration = ALIAS_TIMEOUT.saturating_sub(Duration::from_secs(2));
 
 /// The target of an alias check.
 #[derive(Clone)]
@@ -26,7 +33,7 @@ pub(crate) struct Alias {
 /// Runs the check once, and returns its health and output. `token` is for the checks of the alias's node.
 pub(crate) async fn look(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, token: String) -> (Health, String) {
     let looked =
-        if alias.is_local() { here(alias, handle, rpc, token).await } else { elsewhere(alias, rpc, token).await };
+        if alias.is_local() { Ok(here(alias, handle, rpc, token).await) } else { elsewhere(alias, rpc, token).await };
     match looked {
         Ok(Some(checks)) => judge(alias, &checks),
         Ok(None) => (Health::Critical, format!("Service {} could not be found on node {}", alias.service, alias.node)),
@@ -36,30 +43,29 @@ pub(crate) async fn look(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, t
 
 /// Returns the checks of this node that count, or `None` if the node does not have the service.
 ///
-/// A check that only passes by its initial status has its last result in the catalog. That counts instead, or the alias would end
+/// A check that only passes by its initial status has its last result in the catalog. That counts too, or the alias would end
 /// a failure from before the start.
-async fn here(
-    alias: &Alias,
-    handle: &Handle<AgentKind>,
-    rpc: &Rpc,
-    token: String,
-) -> Result<Option<Vec<HealthCheck>>, RpcError> {
-    // This comes first, so that a result between the two reads is not missed.
-    let presumed = presumed_checks(alias, handle).await;
+async fn here(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, token: String) -> Option<Vec<HealthCheck>> {
+    let last_results = last_results(alias, presumed_checks(alias, handle).await, rpc, token).await;
     let mut checks = crate::core_types::checks_for(handle, alias.own_node.clone(), alias.service.clone()).await;
+    checks.extend(last_results);
     let service = alias.service.clone();
     let exists = alias.is_seen(&checks)
         || handle.with(move |agent, _| agent.local().service(&service).is_some()).await.unwrap_or_default();
-    if !presumed.is_empty() {
-        let options = QueryOptions { token, ..QueryOptions::default() };
-        let request = NodeRequest { datacenter: alias.datacenter.clone(), node: alias.node.clone(), options };
-        let reply: HealthChecksReply = rpc.call("Health.NodeChecks", &request).await?;
-        let mut listed = reply.health_checks.unwrap_or_default();
-        listed.retain(|check| presumed.contains(&check.check_id));
-        checks.retain(|own| listed.iter().all(|check| check.check_id != own.check_id));
-        checks.extend(listed);
+    exists.then_some(checks)
+}
+
+/// Returns the local checks with these IDs as the catalog has them. If no server answers, there are none: that is no failure of
+/// the target, and the next run asks again.
+async fn last_results(alias: &Alias, ids: BTreeSet<String>, rpc: &Rpc, token: String) -> Vec<HealthCheck> {
+    if ids.is_empty() {
+        return Vec::new();
     }
-    Ok(exists.then_some(checks))
+    let options = QueryOptions { token, ..QueryOptions::default() };
+    let request = NodeRequest { datacenter: alias.datacenter.clone(), node: alias.node.clone(), options };
+    let call = rpc.call::<_, HealthChecksReply>("Health.NodeChecks", &request);
+    let Ok(Ok(reply)) = timeout(CATALOG_TIMEOUT, call).await else { return Vec::new() };
+    reply.health_checks.into_iter().flatten().filter(|check| ids.contains(&check.check_id)).collect()
 }
 
 /// Returns the IDs of the local checks that count, and are only healthy by their initial status.
