@@ -34,7 +34,7 @@ pub(super) async fn register(call: Call<'_>) -> CallResult {
             Box::pin(register_for_board(call, request, &*may)).await?;
         } else {
             let command = command::registration(&*authorized(&call, request, &*may)?).map_err(RpcError::from)?;
-            call.shared.write_order.admit(&call.shared.config.store.state(), &args.node, args.sequence)?;
+            let _in_order = call.shared.write_order.admit(&call.shared.config.store, &args.node, args.sequence).await?;
             call.shared.propose_bytes(command).await?;
         }
         // Lictor's agents always send these fields, even if they are empty.
@@ -99,6 +99,7 @@ async fn register_for_board(
         board_writes::site::set(&mut request.to_mut().node_meta, required);
     }
     let mut request = authorized(&call, request, may)?.into_owned();
+    let _in_order = call.shared.write_order.admit(&call.shared.config.store, &request.node, request.sequence).await?;
     let state = call.shared.config.store.state();
     if let Err(refusal) = node_id::check(&state, &request.node, &request.id)
         && !node_id::is_from_gossip(&state, &request.node, &(call.shared.config.members)())
@@ -112,7 +113,6 @@ async fn register_for_board(
         let entry = state.node(&request.node).ok_or_else(board_writes::denied)?;
         request.node_meta = entry.node.meta.clone().or(request.node_meta);
     }
-    call.shared.write_order.admit(&state, &request.node, request.sequence)?;
     let command = if is_allowed {
         Some(Command::Register(Box::new(request)))
     } else {
@@ -288,10 +288,17 @@ pub(super) async fn deregister(call: Call<'_>) -> CallResult {
         }
         let write = Write { node: &args.node, meta: NewMeta::Same, check: None };
         write.validate(call.shared, may).map_err(CallError::refused)?;
-        call.shared.write_order.admit(&state, &args.node, args.sequence)?;
         Ok(Command::Deregister(args.clone()))
     };
-    call.write(prepare, |_| Empty {}).await.map_err(mark_passing)
+    let (args, prepare): (&DeregisterRequest, _) = (&*call.value()?, &prepare);
+    let local = || async move {
+        let command = prepare(args, &*call.shared.authorizer(&args.token)?)?;
+        let _in_order = call.shared.write_order.admit(&call.shared.config.store, &args.node, args.sequence).await?;
+        call.shared.propose(command).await?;
+        Ok(Reply::new(Empty {}))
+    };
+    let answer = call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await;
+    answer.map_err(mark_passing)
 }
 
 /// Returns all datacenters that the WAN pool knows, the nearest first.
