@@ -230,6 +230,8 @@ impl Agent<'_> {
         }
         let method = self.sync.method(call);
         self.call(Task::Sync(call), method, &|w, sync, local| sync.emit(w, call, &us, local));
+        #[cfg(feature = "ordering")]
+        self.follow_write(now, call);
     }
 
     pub(super) fn send_coordinate(&mut self, now: Instant) {
@@ -254,6 +256,8 @@ impl Agent<'_> {
     /// Like [`Agent::call`], also for the methods that only Lictor has.
     pub(super) fn call_named(&mut self, task: Task, method: &str, emit: Emit<'_>) {
         let now = self.now;
+        #[cfg(feature = "ordering")]
+        let run = self.run_of(task);
         let (seq, buffer) = self.session.request_buffer();
         let mut w = Writer::new(buffer);
         request::header_named(&mut w, seq, method);
@@ -261,11 +265,8 @@ impl Agent<'_> {
         let arguments = w.len();
         emit(&mut w, &self.sync, &mut self.local);
         #[cfg(feature = "ordering")]
-        if let Some(run) = self.run
-            && matches!(task, Task::Sync(Call::Node | Call::Push(_) | Call::Drop(_)))
-            && self.channel.is_off()
-        {
-            request::add_sequence(&mut w, arguments, u64::from(run.get()) << 32 | seq);
+        if let Some(run) = run {
+            request::add_sequence(&mut w, arguments, run | seq);
         }
         // The call should always fit: the length of records is checked when they are registered (see `overhead`), and
         // all other calls are short.

@@ -21,6 +21,8 @@ mod dns;
 mod extra_meta;
 mod gossip;
 mod memory;
+#[cfg(feature = "ordering")]
+mod ordering;
 mod outputs;
 mod problem;
 mod remote;
@@ -135,9 +137,8 @@ pub struct Agent<'m> {
     control: Control<'m>,
     start: Start,
     extra_meta: ExtraMeta,
-    /// See [`Agent::number_writes`].
     #[cfg(feature = "ordering")]
-    run: Option<core::num::NonZeroU32>,
+    write_order: Option<ordering::WriteOrder>,
 }
 
 impl<'m> Agent<'m> {
@@ -235,7 +236,7 @@ impl<'m> Agent<'m> {
             start: Start::EMPTY,
             extra_meta: ExtraMeta::NONE,
             #[cfg(feature = "ordering")]
-            run: None,
+            write_order: None,
             node: NodeSettings::new(config),
             config,
             rng,
@@ -449,13 +450,6 @@ impl<'m> Agent<'m> {
         }
     }
 
-    /// Numbers the writes to the catalog, so that Lictor's servers drop one that arrives after a later one (rpc.md §7).
-    /// `run` must be a new random number at every start. It has no effect on an agent that uses the channel.
-    #[cfg(feature = "ordering")]
-    pub fn number_writes(&mut self, run: core::num::NonZeroU32) {
-        self.run = Some(run);
-    }
-
     /// Whether the agent itself has deregistered a service since the last call, because a check was critical for longer
     /// than its `deregister_critical_after`.
     pub fn take_reaped(&mut self) -> bool {
@@ -526,6 +520,8 @@ impl<'m> Agent<'m> {
         }
         let arrival = self.session.on_timeout(now);
         self.on_arrival(now, arrival);
+        #[cfg(feature = "ordering")]
+        self.withdraw_outdated_write(now);
         if self.is_remote() {
             self.next_heartbeat(now);
         }

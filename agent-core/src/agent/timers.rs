@@ -14,6 +14,9 @@ impl Agent<'_> {
         next.at(self.local.ask_due().min(self.connection_due()), Reason::Check);
         // The server did not answer in time, or the connection was unused for too long.
         next.at(self.session.due(), Reason::Rpc);
+        // A write has had no answer for so long that it is withdrawn if it is outdated.
+        #[cfg(feature = "ordering")]
+        next.at(self.withdrawal_due(), Reason::Rpc);
         // It is a caller's turn on the connection to the server.
         next.at(self.call_due(), Reason::Rpc);
         if self.is_remote() {

@@ -169,6 +169,21 @@ impl Local<'_> {
         self.slots.all_marked(CHECK, flag::SENT).filter_map(|key| Some(alone(self.record(self.slots.get(key)?))))
     }
 
+    /// How many entries are marked as sent.
+    #[cfg(feature = "ordering")]
+    pub(crate) fn count_sent(&self) -> usize {
+        [0, CHECK].into_iter().map(|kind| self.slots.all_marked(kind, flag::SENT).count()).sum()
+    }
+
+    /// Whether an entry has changed since `call` began with this many `entries` marked as sent.
+    #[cfg(feature = "ordering")]
+    pub(crate) fn has_outdated(&self, call: super::sync::Call, entries: usize) -> bool {
+        match call {
+            super::sync::Call::Drop(key) => self.slots.get(key).is_some_and(|slot| slot.is_live()),
+            _ => self.count_sent() < entries,
+        }
+    }
+
     /// The call under way is done. If its token lacked the right, its entries wait for the next full sync.
     pub(super) fn on_pushed(&mut self, denied: bool) {
         self.changed = true;

@@ -540,6 +540,12 @@ impl Sync {
         }
     }
 
+    /// The agent has withdrawn the call. The next one need not wait.
+    #[cfg(feature = "ordering")]
+    pub(crate) fn on_withdrawn(&mut self, now: Instant, local: &mut Local<'_>) {
+        self.pause(now, local);
+    }
+
     /// The call could not be made, or was not answered.
     pub(crate) fn on_failure(&mut self, now: Instant, rng: &mut Rng, members: usize, local: &mut Local<'_>) {
         let least = self.backoff(RETRY);

@@ -28,6 +28,8 @@ pub(crate) struct Server {
     pub(crate) requests: Vec<u64>,
     /// Whether calls may have fields that servers refuse on the channel of boards.
     pub(crate) is_for_machine: bool,
+    /// Requests wait until this is false.
+    pub(crate) is_cut_off: bool,
     /// Method and arguments of every call.
     pub(crate) calls: Vec<(String, Value)>,
     /// The errors to return, by method.
@@ -62,7 +64,7 @@ impl Server {
             );
         }
         let args = unpack(&mut reader);
-        if args["MinQueryIndex"].as_u64().is_some_and(|seen| seen == self.index) {
+        if self.is_cut_off || args["MinQueryIndex"].as_u64().is_some_and(|seen| seen == self.index) {
             return None;
         }
         let error = self.errors.iter().find(|(name, _)| method.ends_with(**name)).map(|(_, text)| text.clone());

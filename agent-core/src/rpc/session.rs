@@ -139,6 +139,12 @@ impl<'m> Session<'m> {
         self.task.is_none()
     }
 
+    /// The call under way.
+    #[cfg(feature = "ordering")]
+    pub(crate) fn task(&self) -> Option<Task> {
+        self.task
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.state == State::Open
     }

@@ -70,6 +70,8 @@ impl Feature {
     pub const ALERT_CALLS: Self = Feature::since("tests and comparisons of receivers", V0_5);
     /// A request can end the loss of a service.
     pub const END_OF_LOSS: Self = Feature::since("the removal of a lost service", V0_5);
+    /// The leader refuses a write of an agent that a later one has overtaken.
+    pub const WRITE_ORDER: Self = Feature::since("the order of writes", V0_5);
 
     /// All of the following together.
     pub const NEWER_CONSUL: Self =

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use agent_base::sync::lock;
+use agent_base::{feature::Feature, peer::Peer, sync::lock};
 use agent_config::Settings;
 use agent_core::{
     agent::Agent,
@@ -155,7 +155,8 @@ pub(super) async fn drive(
     agent.admit_only(&networks);
     // The first read of the catalog may be encoded at once. Without a token, it would not see the services of this node.
     agent.set_tokens(clock.now(), &agent_token, &default_token);
-    agent.number_writes(rand::random());
+    agent
+        .order_writes(rand::random(), |server| Peer::from_tags(|name| server.tag(name)).supports(Feature::WRITE_ORDER));
     driver::run::<AgentKind>(agent, clock, sockets, host, inbox).await;
     Ok(())
 }

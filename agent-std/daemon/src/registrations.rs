@@ -50,6 +50,7 @@ pub(crate) mod from_consul;
 mod id_file;
 pub(crate) mod persisted;
 pub(crate) mod removals;
+mod rpc_wire;
 mod sidecar_ports;
 mod sidecars;
 mod stored;

@@ -88,6 +88,13 @@ impl Shared {
         drop(self.changed.wait_while(cut, waiting).unwrap_or_else(PoisonError::into_inner));
         !self.ended()
     }
+
+    /// Like [`Shared::wait`], for what `source` has sent. Returns false if its sender resets the connection during the cut: with an
+    /// unplugged cable, the bytes would wait in the sender's kernel, which discards them then.
+    fn passes(&self, source: &TcpStream, from: u8, to: u8) -> bool {
+        let is_held = lock(&self.cut).stops(from, to);
+        self.wait(from, to) && !(is_held && source.peer_addr().is_err())
+    }
 }
 
 impl Drop for Proxy {
@@ -207,7 +214,7 @@ fn connections(network: Network, to: u8, listener: &TcpListener, shared: &Arc<Sh
         let shared = Arc::clone(shared);
         thread::spawn(move || {
             let target = SocketAddr::from((network.address(to), address.port()));
-            if shared.wait(from, to)
+            if shared.passes(&stream, from, to)
                 && shared.wait(to, from)
                 && let Ok(onward) =
                     connect(Some(from).filter(|from| *from > 0).map(|from| network.address(from + BESIDE)), target)
@@ -247,7 +254,7 @@ fn copy(mut source: &TcpStream, mut target: &TcpStream, from: u8, to: u8, shared
             Ok(0) => break Shutdown::Write,
             Ok(bytes) => {
                 shared.note(&buffer[..bytes]);
-                if !shared.wait(from, to) || target.write_all(&buffer[..bytes]).is_err() {
+                if !shared.passes(source, from, to) || target.write_all(&buffer[..bytes]).is_err() {
                     break Shutdown::Both;
                 }
             }

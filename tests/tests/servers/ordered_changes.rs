@@ -227,6 +227,31 @@ fn an_alias_follows_an_initial_status_unless_the_catalog_has_a_result() -> Resul
     })
 }
 
+#[test]
+fn a_failure_that_ends_during_a_cut_off_does_not_arrive_afterwards() -> Result<()> {
+    let settings = json!({"check": {"name": "uplink", "ttl": "1h", "status": "warning"}});
+    let mut cluster = Cluster::plain().cuttable().start()?;
+    cluster.add_client(Program::Lictor, &settings)?;
+    let client = &cluster.clients[0];
+    let report = |verb| client.http.put(&format!("/v1/agent/check/{verb}/uplink?note=why"), "");
+    let stored = || cluster.get(&format!("/v1/health/node/{}?filter=CheckID==uplink", client.name));
+    cluster.node(&client.name).wait_for_check("uplink", "warning")?;
+    report("pass")?;
+    cluster.node(&client.name).wait_for_check("uplink", "passing")?;
+    let before = stored()?;
+    cluster.proxy().part(&[cluster.servers[0].host]);
+    let is_unchanged = || stored().and_then(|now| wait::check(now == before, || now.to_string()));
+    report("fail")?;
+    wait::holds("the cut", Duration::from_secs(1), is_unchanged)?;
+    report("pass")?;
+    wait::holds("the cut", Duration::from_secs(2), is_unchanged)?;
+    cluster.heal();
+    // A short relapse would change the index.
+    wait::holds("the status", Duration::from_secs(3), is_unchanged)?;
+    report("warn")?;
+    cluster.node(&client.name).wait_for_check("uplink", "warning")
+}
+
 /// Kills a follower, and returns it once the catalog has it as failed.
 fn kill_follower(cluster: &mut Cluster) -> Result<Agent> {
     let follower = (cluster.leader()? + 1) % cluster.servers.len();

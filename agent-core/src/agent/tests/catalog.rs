@@ -283,21 +283,6 @@ fn denials_cause_at_most_one_full_sync_in_15_seconds() {
 
 #[cfg(feature = "ordering")]
 #[test]
-fn writes_are_numbered_in_their_order() {
-    let mut world = World::board();
-    world.agent.number_writes(7.try_into().unwrap());
-    world.agent.command(world.now, Command::Register(&ServiceDef::new("shop", 80))).unwrap();
-    world.run(secs(5));
-    world.agent.command(world.now, Command::Deregister { id: "shop" }).unwrap();
-    world.run(secs(5));
-    let writes = world.server.calls.iter().filter(|(method, _)| method.to_lowercase().ends_with("register"));
-    let numbers = Vec::from_iter(writes.map(|(_, args)| args["Sequence"].as_u64().unwrap()));
-    assert!(numbers.len() == 2 && numbers.is_sorted_by(|first, next| first < next), "{numbers:?}");
-    assert!(numbers.iter().all(|number| number >> 32 == 7));
-}
-
-#[cfg(feature = "ordering")]
-#[test]
 fn an_initial_status_does_not_replace_a_failure_from_before_the_start() {
     let mut world = World::new(true);
     let failure = serde_json::json!({"CheckID": "raid", "Name": "raid", "Status": "critical", "Output": "degraded"});

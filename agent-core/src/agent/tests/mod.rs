@@ -10,6 +10,8 @@ mod dns;
 mod download;
 #[cfg(all(feature = "channel", feature = "tcp", feature = "watch"))]
 mod fairness;
+#[cfg(feature = "ordering")]
+mod ordering;
 #[cfg(all(feature = "channel", feature = "watch"))]
 mod remote;
 #[cfg(feature = "watch")]
@@ -235,7 +237,7 @@ impl World {
     }
 
     /// Makes the server answer waiting reads if there is something new.
-    #[cfg(feature = "watch")]
+    #[cfg(any(feature = "watch", feature = "ordering"))]
     fn wake_reads(&mut self) {
         for (id, (_, bytes)) in self.open.clone() {
             if let Some((_, reply)) = self.server.answer(&bytes) {

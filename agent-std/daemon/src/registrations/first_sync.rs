@@ -3,17 +3,14 @@
 
 use std::{io, pin::Pin, sync::Weak};
 
-use agent_base::dial;
 use agent_rpc::tls::Security;
 use tokio::sync::watch;
 
+use super::rpc_wire::RpcWire;
 use crate::{
     driver::{BoxWire, Destination, Dial, PlainDial, Why},
     server::Running,
 };
-
-/// First byte of a connection for calls without multiplexing.
-const RPC_PLAIN: u8 = 0;
 
 /// Says that the agent has registered everything.
 #[derive(Default)]
@@ -40,8 +37,7 @@ impl Dial for AfterRegistering {
                     if let Some(pipe) = server.and_then(|server| server.connect_own_agent(address)) {
                         return Ok(Box::new(pipe) as BoxWire);
                     }
-                    let stream = dial::tcp_to(address, None).await?;
-                    return Ok(Box::new(security.open(None, stream, RPC_PLAIN).await?) as BoxWire);
+                    return Ok(Box::new(RpcWire::open(address, &security).await?) as BoxWire);
                 }
             }
             PlainDial.dial(to, why).await

@@ -121,10 +121,6 @@ impl Truth {
 
     /// Records a successful probe, with the catalog's critical checks and its services.
     pub fn add_probe(&mut self, checks: &Value, services: &Value) {
-        self.add_probe_at(self.now(), checks, services);
-    }
-
-    pub fn add_probe_at(&mut self, time: Time, checks: &Value, services: &Value) {
         let name = |row| format!("{}/{}", text(row, "Node"), text(row, "CheckID"));
         let mut critical: BTreeSet<String> = list(checks).iter().map(name).collect();
         let waiting = list(checks).iter().filter(|check| check["Output"] == "").map(name).collect();
@@ -140,6 +136,7 @@ impl Truth {
         for check in before.difference(&critical) {
             self.note(format!("  catalog: {check} is up or removed"));
         }
+        let time = self.now();
         let worked = if time - previous <= PROBE_TIMEOUT { time - previous } else { Duration::ZERO };
         self.probes.push(Probe { time, worked, critical, waiting });
     }
