@@ -391,6 +391,7 @@ impl Local {
             service: service.to_owned(),
             own_node,
             datacenter: self.config.datacenter.clone(),
+            last_results: Default::default(),
         });
         let (handle, rpc, own, token) = (self.handle.clone(), self.rpc.clone(), self.own.clone(), check.token.clone());
         HostJob::CheckFunction(Arc::new(move |_| {

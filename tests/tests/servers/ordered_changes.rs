@@ -228,6 +228,45 @@ fn an_alias_follows_an_initial_status_unless_the_catalog_has_a_result() -> Resul
 }
 
 #[test]
+fn an_alias_keeps_the_last_result_without_a_leader_and_then_without_servers() -> Result<()> {
+    let db = |script: &str| {
+        let check = json!({"args": ["sh", "-c", script], "interval": "1h", "timeout": "10m", "status": "passing"});
+        let services = json!([{"name": "db", "check": check}, {"name": "shop", "check": {"alias_service": "db"}}]);
+        json!({"services": services, "enable_local_script_checks": true})
+    };
+    let mut cluster = Cluster::plain().servers(2).start()?;
+    let name = cluster.add_client(Program::Lictor, &db("exit 2"))?.name.clone();
+    cluster.node(&name).wait_for_check("service:db", "critical")?;
+    let follower = 1 - cluster.leader()?;
+    until("its copy", || {
+        has(&cluster.servers[follower].http.get("/v1/health/checks/db?stale")?.to_string(), "critical")
+    })?;
+    cluster.servers[1 - follower].kill()?;
+    let client = &mut cluster.clients[0];
+    client.kill()?;
+    client.set(&db("sleep 300"))?;
+    client.set(&json!({"retry_join": [cluster.servers[follower].gossip().to_string()]}))?;
+    client.restart()?;
+    let fails = || has(&client.http.get("/v1/agent/checks")?["service:shop"].to_string(), "failing");
+    until("the follower's result", fails)?;
+    cluster.servers[follower].kill()?;
+    wait::holds("that result", Duration::from_secs(10), fails)
+}
+
+#[test]
+fn aliases_of_a_node_recover_with_their_target() -> Result<()> {
+    let checks = ["one", "other"].map(|name| json!({"name": name, "alias_service": "db"}));
+    let services = json!([{"name": "db", "check": {"ttl": "1h"}}]);
+    let server = Cluster::plain().settings(json!({"services": services, "checks": checks})).start_server()?;
+    for (verb, status) in [("fail", "critical"), ("pass", "passing")] {
+        server.http.put(&format!("/v1/agent/check/{verb}/service:db"), "")?;
+        server.node(&server.name).wait_for_check("one", status)?;
+        server.node(&server.name).wait_for_check("other", status)?;
+    }
+    Ok(())
+}
+
+#[test]
 fn a_failure_that_ends_during_a_cut_off_does_not_arrive_afterwards() -> Result<()> {
     let settings = json!({"check": {"name": "uplink", "ttl": "1h", "status": "warning"}});
     let mut cluster = Cluster::plain().cuttable().start()?;

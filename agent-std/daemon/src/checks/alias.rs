@@ -1,8 +1,11 @@
 //! Alias checks. Such a check has the health of another service, or of a whole node, in this datacenter.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
-use agent_base::model::{HealthCheck, HealthChecksReply, NodeRequest, NodeServicesReply, QueryOptions};
+use agent_base::{
+    model::{HealthCheck, HealthChecksReply, NodeRequest, NodeServicesReply, QueryOptions},
+    sync::lock,
+};
 use agent_core::checks::Health;
 use agent_rpc::{Rpc, RpcError};
 use tokio::time::timeout;
@@ -12,11 +15,12 @@ use crate::{
     local::ALIAS_TIMEOUT,
 };
 
-/// How long a local alias waits for the catalog. That covers an election, and ends before the timeout of the run.
-const CATALOG_TIMEOUT: Duration = ALIAS_TIMEOUT.saturating_sub(Duration::from_secs(2));
+/// How long a local alias waits for the leader's catalog. That covers an election.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long it then waits for that of any server. Both end before the timeout of the run.
+const FOLLOWER_TIMEOUT: Duration = ALIAS_TIMEOUT.saturating_sub(LEADER_TIMEOUT).saturating_sub(Duration::from_secs(1));
 
 /// The target of an alias check.
-#[derive(Clone)]
 pub(crate) struct Alias {
     /// ID of the alias check itself, whose own result must not count.
     pub id: String,
@@ -28,6 +32,8 @@ pub(crate) struct Alias {
     pub own_node: String,
     /// Datacenter of both nodes.
     pub datacenter: String,
+    /// What the catalog has last said about the local checks that only have their initial status.
+    pub last_results: Mutex<Vec<HealthCheck>>,
 }
 
 /// Runs the check once, and returns its health and output. `token` is for the checks of the alias's node.
@@ -49,33 +55,45 @@ async fn here(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, token: Strin
     let last_results = last_results(alias, presumed_checks(alias, handle).await, rpc, token).await;
     let mut checks = crate::core_types::checks_for(handle, alias.own_node.clone(), alias.service.clone()).await;
     checks.extend(last_results);
+    // An alias of the node counts for all services anyway. If it also counted here, two aliases would keep each other critical.
+    checks.retain(|check| !(check.service_id.is_empty() && check.kind == "alias"));
     let service = alias.service.clone();
     let exists = alias.is_seen(&checks)
         || handle.with(move |agent, _| agent.local().service(&service).is_some()).await.unwrap_or_default();
     exists.then_some(checks)
 }
 
-/// Returns the local checks with these IDs as the catalog has them. If no server answers, there are none: that is no failure of
-/// the target, and the next run asks again.
+/// Returns the local checks with these IDs as the catalog has them. If no server answers, its last answer counts, and there may be
+/// none: that is no failure of the target, and the next run asks again.
 async fn last_results(alias: &Alias, ids: BTreeSet<String>, rpc: &Rpc, token: String) -> Vec<HealthCheck> {
-    if ids.is_empty() {
-        return Vec::new();
+    let read = async |allow_stale, limit| {
+        let options = QueryOptions { allow_stale, token: token.clone(), ..QueryOptions::default() };
+        let request = NodeRequest { datacenter: alias.datacenter.clone(), node: alias.node.clone(), options };
+        let reply: HealthChecksReply = timeout(limit, rpc.call("Health.NodeChecks", &request)).await.ok()?.ok()?;
+        Some(reply.health_checks.unwrap_or_default())
+    };
+    let mut answer = None;
+    if !ids.is_empty() {
+        // The leader comes first, because a server that has just started may not have applied its log.
+        answer = read(false, LEADER_TIMEOUT).await;
+        if answer.is_none() {
+            answer = read(true, FOLLOWER_TIMEOUT).await;
+        }
     }
-    let options = QueryOptions { token, ..QueryOptions::default() };
-    let request = NodeRequest { datacenter: alias.datacenter.clone(), node: alias.node.clone(), options };
-    let call = rpc.call::<_, HealthChecksReply>("Health.NodeChecks", &request);
-    let Ok(Ok(reply)) = timeout(CATALOG_TIMEOUT, call).await else { return Vec::new() };
-    reply.health_checks.into_iter().flatten().filter(|check| ids.contains(&check.check_id)).collect()
+    let mut results = lock(&alias.last_results);
+    if let Some(answer) = answer {
+        *results = answer;
+    }
+    results.retain(|check| ids.contains(&check.check_id));
+    results.clone()
 }
 
 /// Returns the IDs of the local checks that count, and are only healthy by their initial status.
 async fn presumed_checks(alias: &Alias, handle: &Handle<AgentKind>) -> BTreeSet<String> {
-    let Alias { id, service, .. } = alias.clone();
+    let (id, service) = (alias.id.clone(), alias.service.clone());
     let found = handle.with(move |agent, _| {
         let local = agent.local();
-        // The aliases of a node count for each other, so their failure would never end.
-        let of_node = local.checks_of("").filter(|check| check.kind() != "alias");
-        let followed = local.checks_of(&service).filter(|_| !service.is_empty()).chain(of_node);
+        let followed = local.checks_of(&service).filter(|_| !service.is_empty()).chain(local.checks_of(""));
         let presumed = followed.filter(|check| check.id() != id && check.is_presumed_healthy());
         presumed.map(|check| check.id().to_owned()).collect()
     });
@@ -142,6 +160,7 @@ mod tests {
             service: "db".into(),
             own_node: "n".into(),
             datacenter: "dc1".into(),
+            last_results: Mutex::default(),
         };
         let check = |id: &str, service: &str, status: &str| HealthCheck {
             check_id: id.into(),
