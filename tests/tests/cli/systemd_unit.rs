@@ -26,9 +26,7 @@ use serde_json::{Value, json};
 /// Everything here takes a few seconds at most. The limit is higher, because the machine may also be compiling.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40);
 /// The highest exposure that `systemd-analyze security` may find, in tenths.
-const MOST_EXPOSED: u8 = 20;
-/// It adds this for `DevicePolicy=closed` in place of `PrivateDevices`, although both deny the same devices.
-const WITHOUT_PRIVATE_DEVICES: u8 = 1;
+const MOST_EXPOSED: &str = "20";
 /// `DAEMON_ARGS` as in the file `/etc/default/consul` of Debian's package.
 const FLAGS: &str = "-data-dir=/opt/var/lib/consul -config-dir=/opt/etc/consul.d";
 /// Settings of a server that runs alone.
@@ -283,12 +281,11 @@ fn the_units_are_valid_and_safe() {
     // It also names problems of this machine's own units.
     let ours: Vec<&str> = said.lines().filter(|line| line.contains("lictor")).collect();
     assert!(ours.is_empty(), "{ours:?}");
-    assert!(fs::read_to_string(&units[0]).unwrap().lines().any(|line| line == "DevicePolicy=closed"));
-    rating(&units[0], MOST_EXPOSED + WITHOUT_PRIVATE_DEVICES).unwrap();
-    rating(&units[1], MOST_EXPOSED).unwrap();
+    rating(&units[0]).unwrap();
+    rating(&units[1]).unwrap();
 }
 
-fn rating(unit: &Path, limit: u8) -> Result<String> {
-    let threshold = format!("--threshold={limit}");
+fn rating(unit: &Path) -> Result<String> {
+    let threshold = format!("--threshold={MOST_EXPOSED}");
     output(Command::new("systemd-analyze").args(["security", "--no-pager", "--offline=true", &threshold]).arg(unit))
 }

@@ -19,7 +19,7 @@ const NETWORK: &str = "ip link set lo up && ip tuntap add lan mode tap && ip lin
 /// Returns the names and addresses of the NAS and the cameras. Each outage has its own host, because one that fails every few
 /// minutes is flapping, and gets fewer alerts.
 pub fn hosts() -> impl Iterator<Item = (String, String)> {
-    let cameras = (11..=23).map(|number| (format!("camera-{number}"), format!("10.0.0.{number}")));
+    let cameras = (11..=24).map(|number| (format!("camera-{number}"), format!("10.0.0.{number}")));
     [("nas".to_owned(), "10.0.0.2".to_owned())].into_iter().chain(cameras)
 }
 
