@@ -115,14 +115,20 @@ async fn the_next_leader_knows_that_a_disk_was_full() {
     assert_eq!(duration_after_election(site).await, None);
 }
 
-/// Returns a site at 20 s that has just restored a snapshot. In it, a check fails that has no alert and has recovered since.
-async fn site_with_restored_failure() -> Site {
+/// Returns a site at 2 s with an `after` of 15 s, in which a check has just failed.
+async fn site_with_new_failure() -> Site {
     let mut site = Site::new(0);
     site.after = Duration::from_secs(15);
     site.network.set_time(EPOCH);
     site.network.elect(Some(0));
     run_until(&mut site, 0, 2_000).await;
     set_check(&site, "critical");
+    site
+}
+
+/// Returns a site at 20 s that has just restored a snapshot. In it, a check fails that has no alert and has recovered since.
+async fn site_with_restored_failure() -> Site {
+    let mut site = site_with_new_failure().await;
     run_until(&mut site, 0, 5_000).await;
 
     let server = site.processes[0].as_ref().unwrap().server.clone();
@@ -163,12 +169,7 @@ async fn a_restored_failure_waits_for_its_agent_after_two_crashes_but_not_after_
 
 #[tokio::test(start_paused = true)]
 async fn an_alert_that_only_waits_for_its_end_in_the_snapshot_does_not_begin_again() {
-    let mut site = Site::new(0);
-    site.after = Duration::from_secs(15);
-    site.network.set_time(EPOCH);
-    site.network.elect(Some(0));
-    run_until(&mut site, 0, 2_000).await;
-    set_check(&site, "critical");
+    let mut site = site_with_new_failure().await;
     run_until(&mut site, 0, 20_000).await;
     set_check(&site, "passing");
     run_until(&mut site, 0, 22_000).await;
