@@ -67,9 +67,10 @@ impl Parts {
         self.reloaded.get().map_or_else(|| self.config.clone(), |settings| settings.borrow().clone())
     }
 
-    /// Whether this is the only server, and its disk is stalled. The alerts of the cluster can then not be stored.
+    /// Whether this is the only server, and Raft waits for its disk. The alerts of the cluster can then not be sent.
     fn is_stalled_alone(&self) -> bool {
-        self.storage.borrow().disk == DiskState::Stalled && self.raft.servers().voters() == 1
+        let Storage { disk, waits_for_room, .. } = *self.storage.borrow();
+        (disk == DiskState::Stalled || waits_for_room) && self.raft.servers().voters() == 1
     }
 }
 
@@ -168,8 +169,19 @@ impl<'a> Notifier<'a> {
         }
     }
 
+    /// Whether this is the only server, and Raft waits for room. Once that is reported, it lasts while the disk is full, because
+    /// Raft only waits again at its next write after a restart.
+    fn lacks_room_alone(&mut self) -> bool {
+        let Parts { raft, storage, .. } = &self.parts;
+        let is_reported = self.own.outbox().tracker.open().any(|alert| alert.kind == ProblemKind::DiskFailure);
+        let Storage { disk, waits_for_room, .. } = *storage.borrow();
+        (waits_for_room || (is_reported && disk != DiskState::Stalled && raft.is_disk_full()))
+            && raft.servers().voters() == 1
+    }
+
     /// Follows what no leader can report.
     async fn follow_leader(&mut self, after: Duration) {
+        let lacks_room = self.lacks_room_alone();
         let Parts { config, raft, members, server, .. } = &self.parts;
         let (status, now) = (raft.status(), self.now());
         let lacks_receiver = |name: &str| {
@@ -178,6 +190,7 @@ impl<'a> Notifier<'a> {
         };
         let mut outage = String::new();
         let found = match &status.leader {
+            _ if lacks_room => vec![Finding::disk_without_room(&config.node_name)],
             _ if self.parts.is_stalled_alone() => vec![Finding::stalled_disk(&config.node_name)],
             None => {
                 let (mut finding, servers) = (Finding::no_leader(), missing_leader::found(config, raft, members));

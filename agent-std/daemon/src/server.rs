@@ -186,7 +186,8 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     )?;
     let (mut tasks, servers, (news_out, news)) = (JoinSet::new(), servers_out.subscribe(), mpsc::channel(NEWS));
     tasks.spawn(crate::own_address::announce(&config, &handle));
-    let (storage_out, storage) = watch::channel(Storage { disk: DiskState::Works, has_lost_data });
+    let (storage_out, storage) =
+        watch::channel(Storage { disk: DiskState::Works, waits_for_room: false, has_lost_data });
     if let Some(data_dir) = config.data_dir.clone() {
         tasks.spawn(storage::run(data_dir, raft.clone(), store.clone(), storage_out));
     }

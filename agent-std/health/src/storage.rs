@@ -36,6 +36,13 @@ impl Finding {
         Finding::new(ProblemKind::DiskFailure, node, text).critical()
     }
 
+    /// The disk of the server `node` is so full that Raft cannot use its reserve, and waits.
+    pub fn disk_without_room(node: &str) -> Self {
+        let text = "the disk of data_dir is completely full, so this server saves no changes and sends no other alerts. \
+                    Make room on that disk";
+        Finding::new(ProblemKind::DiskFailure, node, text).critical()
+    }
+
     /// The server `node` does not start, because its log or snapshot is damaged.
     pub fn damaged_data(node: &str) -> Self {
         let text = format!(

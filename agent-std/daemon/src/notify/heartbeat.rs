@@ -29,7 +29,7 @@ pub(super) async fn run(
     loop {
         let (view, mut next) = (consensus.view(), Instant::now() + INTERVAL);
         let webhook = settings.borrow_and_update().notify.as_ref().and_then(|notify| notify.heartbeat.clone());
-        let Storage { disk, has_lost_data } = *storage.borrow_and_update();
+        let Storage { disk, has_lost_data, .. } = *storage.borrow_and_update();
         let is_stopped = *is_failing.borrow_and_update() || disk == DiskState::Stalled || has_lost_data;
         match webhook.filter(|_| view.is_leader && !is_stopped) {
             None => failures = 0,

@@ -107,7 +107,7 @@ pub(super) async fn announce(
     loop {
         members.set_voters(&raft.servers());
         looks = if raft.status().leader.is_none() { looks.saturating_add(1) } else { 0 };
-        let Storage { disk, has_lost_data } = *storage.borrow();
+        let Storage { disk, has_lost_data, .. } = *storage.borrow();
         let disk = match disk {
             DiskState::Stalled => Some(Announced::DiskStalled),
             _ => raft.is_disk_full().then_some(Announced::DiskFull),

@@ -39,6 +39,8 @@ const RAFT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Storage {
     pub disk: DiskState,
+    /// Raft waits, because the disk does not even have room for what its reserve is for.
+    pub waits_for_room: bool,
     pub has_lost_data: bool,
 }
 
@@ -71,7 +73,11 @@ async fn follow_disk(data_dir: &Path, raft: &Raft, storage: &watch::Sender<Stora
         if disk == DiskState::Stalled && storage.borrow().disk != disk {
             log::error!(target: LOG, "the disk of data_dir is stalled");
         }
-        storage.send_if_modified(|storage| std::mem::replace(&mut storage.disk, disk) != disk);
+        let waits_for_room = is_raft_stuck && disk != DiskState::Stalled && raft.is_disk_full();
+        storage.send_if_modified(|storage| {
+            let before = std::mem::replace(storage, Storage { disk, waits_for_room, ..*storage });
+            before != *storage
+        });
         sleep(INTERVAL).await;
     }
 }

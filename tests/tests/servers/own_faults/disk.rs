@@ -113,3 +113,29 @@ fn a_stalled_disk_is_an_alert_and_a_slow_one_is_not() -> Result<()> {
     wait_for_heartbeat(&cluster, beats)?;
     wait::holds("no further alert", QUIET, || has_alerts(&cluster.receiver, &ended).map(drop))
 }
+
+#[test]
+fn a_disk_on_which_the_reserve_frees_no_room_is_an_alert() -> Result<()> {
+    let card = Card::new()?;
+    let mut cluster = server_on(&card, json!({}))?;
+    // With these open alerts, the record of the next one does not fit into the log's last block.
+    let mut expected = vec!["firing check"; 8];
+    for number in 0..expected.len() {
+        let check = json!({"Name": format!("job-{number}"), "Status": "critical", "Output": "why ".repeat(50)});
+        cluster.put("/v1/catalog/register", &json!({"Node": "rack", "Address": "192.0.2.1", "Check": check}))?;
+    }
+    wait_for_alerts(&cluster.receiver, &expected)?;
+    // If root has filled the disk, another user does not get the blocks that its reserve frees. A sparse file frees none either.
+    card.run("truncate -s 0 card/data/raft/reserve && truncate -s 1M card/data/raft/reserve")?;
+    card.run("for round in 1 2 3; do dd if=/dev/zero bs=1k >>card/film; sync -f card; done")?;
+    expected.push("firing disk-failure");
+    has(text(&wait_for_alerts(&cluster.receiver, &expected)?, "output"), "completely full")?;
+
+    cluster.servers[0].kill()?;
+    cluster.servers[0].restart()?;
+    let has_ended = || alerts(&cluster.receiver).iter().any(|(name, _)| name == "resolved disk-failure");
+    wait::holds("the alert", QUIET, || wait::check(!has_ended(), || "the restart has ended it".into()))?;
+    card.run("rm card/film")?;
+    wait::until("its end", SETTLE_TIMEOUT, || wait::check(has_ended(), String::new))?;
+    cluster.cli().wait_for("kv get colour", &["green"]).map(drop)
+}
