@@ -36,9 +36,9 @@ fn a_single_server_survives_its_first_year() -> Result<()> {
     chapter(&mut home, "a boot in 1970", |home| wrong_clock(home, SystemTime::UNIX_EPOCH))?;
     chapter(&mut home, "a boot with last week's date", |home| wrong_clock(home, SystemTime::now() - WEEK))?;
     chapter(&mut home, "a new address", new_address)?;
+    chapter(&mut home, "a read-only SD card", read_only_card)?;
     chapter(&mut home, "a full disk", full_disk)?;
     chapter(&mut home, "a failed backup", failed_backup)?;
-    chapter(&mut home, "a read-only SD card", read_only_card)?;
     chapter(&mut home, "a dead SD card", |home| dead_card(home, &packages))?;
     // Two emulated machines at once would be too slow for the boards that they emulate.
     drop(home);
@@ -158,6 +158,17 @@ fn new_address(home: &mut Household) -> Result<()> {
     home.recovers()
 }
 
+/// The server reports it at once, and also if it starts on that card.
+fn read_only_card(home: &mut Household) -> Result<()> {
+    for event in ["sync && sudo mount -o remount,abort /", "sudo systemctl restart lictor"] {
+        let before = home.now();
+        home.pi.run(event)?;
+        home.receives(before, "CRITICAL disk failure on server-1…read-only…")?;
+    }
+    home.power_cut(SystemTime::now())?;
+    home.recovers()
+}
+
 fn full_disk(home: &mut Household) -> Result<()> {
     let before = home.now();
     home.pi.run("sudo fallocate --length=2G /var/film || sudo dd if=/dev/zero of=/var/rest bs=4k || true")?;
@@ -188,17 +199,6 @@ fn failed_backup(home: &mut Household) -> Result<()> {
     home.receives(before, "WARNING backup on server-1…space…")?;
     home.pi.run("sudo umount /var/lib/lictor-backup && sudo systemctl start lictor-backup")?;
     home.receives(before, "RESOLVED backup on server-1…")
-}
-
-/// The server reports it at once, and also if it starts on that card.
-fn read_only_card(home: &mut Household) -> Result<()> {
-    for event in ["sync && sudo mount -o remount,abort /", "sudo systemctl restart lictor"] {
-        let before = home.now();
-        home.pi.run(event)?;
-        home.receives(before, "CRITICAL disk failure on server-1…read-only…")?;
-    }
-    home.power_cut(SystemTime::now())?;
-    home.recovers()
 }
 
 fn dead_card(home: &mut Household, packages: &Path) -> Result<()> {
