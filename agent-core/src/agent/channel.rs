@@ -49,7 +49,7 @@ impl Channel {
     }
 
     /// Whether no connection uses it. Servers refuse new fields in calls through the channel.
-    #[cfg(any(feature = "ordering", feature = "reasons"))]
+    #[cfg(feature = "reasons")]
     pub(super) fn is_off(&self) -> bool {
         self.mode == ChannelMode::Off
     }

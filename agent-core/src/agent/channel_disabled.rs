@@ -12,7 +12,7 @@ pub(super) struct Channel;
 impl Channel {
     pub(super) const OFF: Self = Channel;
 
-    #[cfg(any(feature = "ordering", feature = "reasons"))]
+    #[cfg(feature = "reasons")]
     pub(super) fn is_off(&self) -> bool {
         true
     }

@@ -50,13 +50,15 @@ impl Local<'_> {
         self.add_removal(id, CRITICAL);
     }
 
-    /// Lets the node's token remove a deleted service, with the same reason.
+    /// Lets the node's token remove a deleted entry, with the same reason.
     pub(super) fn forget_token(&mut self, key: Key) {
         let Some(slot) = self.slots.get(key) else { return };
         let id = Text::<MAX_ID>::new(text(self.record(slot), id_key(key)));
         let reason = slot.flags & (REQUESTED | CRITICAL);
         self.free(key);
-        if id.is_whole() {
+        if id.is_whole() && key & CHECK != 0 {
+            self.add_stray(CHECK, id.as_str());
+        } else if id.is_whole() {
             self.add_removal(id.as_str(), reason);
         }
     }

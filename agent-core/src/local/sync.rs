@@ -509,6 +509,16 @@ impl Sync {
             // The next full sync tries again, and must still know the reason.
             #[cfg(feature = "reasons")]
             Call::Drop(key) if denied && local.must_keep_removal(key) => local.change(key, 0, flag::IN_SYNC),
+            // A write that was given up may still register the entry. Only a removal that the leader accepts takes its place.
+            #[cfg(feature = "ordering")]
+            Call::Drop(key)
+                if kind == ErrorKind::UnknownEntry
+                    && local.flags_of(key) & flag::DELETED != 0
+                    && !local.token_of(key).is_empty() =>
+            {
+                local.forget_token(key);
+                local.dirty = true;
+            }
             Call::Drop(key) if done || kind == ErrorKind::UnknownEntry => {
                 // An entry that was registered again in the meantime stays, and is out of sync.
                 local.change(key, flag::SEEN, 0);

@@ -31,8 +31,8 @@ struct Table {
 }
 
 impl WriteOrder {
-    /// Takes a write whose rights are checked. `sequence` is 0 if it has none. The caller keeps the result until it has proposed the
-    /// write, because a later one could otherwise get into the log first.
+    /// Takes a write whose rights are checked. `sequence` is 0 if it has none. The caller keeps the result until the write is
+    /// applied, because a later one could otherwise get into the log first.
     pub async fn admit(
         &self,
         store: &Store,

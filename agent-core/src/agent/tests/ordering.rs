@@ -95,3 +95,24 @@ fn a_flapping_check_does_not_hide_a_silent_server() {
     assert_eq!(world.agent.sync.problem(), Some(SyncProblem::NoServer));
     assert!(world.dialled < 10, "dialled {} times", world.dialled);
 }
+
+#[test]
+fn a_removal_that_an_own_token_cannot_make_yet_is_repeated_with_that_of_the_node() {
+    let mut world = World::board();
+    let disk = CheckDef { id: "disk", token: "own", ..check(TTL) };
+    let shop = ServiceDef { token: "own", ..ServiceDef::new("shop", 80) };
+    for (register, remove, error) in [
+        (Command::Register(&shop), Command::Deregister { id: "shop" }, "Unknown service 'shop'"),
+        (Command::RegisterCheck(&disk), Command::DeregisterCheck { id: "disk" }, "Unknown check 'disk'"),
+    ] {
+        world.agent.command(world.now, register).unwrap();
+        world.run(secs(2));
+        world.server.errors.insert("Deregister", error.into());
+        world.server.calls.clear();
+        world.agent.command(world.now, remove).unwrap();
+        world.run(secs(2));
+        let removals = world.server.calls.iter().filter(|(method, _)| method.ends_with("Deregister"));
+        let tokens = Vec::from_iter(removals.map(|(_, args)| args["Token"].as_str().unwrap_or_default()));
+        assert_eq!(tokens, ["own", ""], "{error}");
+    }
+}
