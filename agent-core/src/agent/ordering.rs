@@ -8,7 +8,7 @@ use core::num::NonZeroU32;
 use super::Agent;
 use crate::{
     api::Member,
-    local::sync::Call,
+    local::{CheckSlot, CheckType, sync::Call},
     rpc::{Candidate, Task},
     time::{Duration, Instant},
 };
@@ -40,6 +40,15 @@ impl Agent<'_> {
     /// held up and outdated. The driver must then reset the closed connection. It has no effect on an agent that uses the channel.
     pub fn order_writes(&mut self, run: NonZeroU32, compares_numbers: fn(&Member<'_>) -> bool) {
         self.write_order = Some(WriteOrder { run, compares_numbers, write: None, patience: FIRST_PATIENCE });
+    }
+
+    /// Says that the host only presumes its next result of the check `id`. A healthy one then counts like an initial status: it has no
+    /// output, and the first sync does not let it replace a result in the catalog.
+    pub fn presume_next_result(&mut self, id: &str) {
+        let check = self.local.check_index(id).and_then(|index| self.local.live_check(index));
+        if let Some(check) = check.filter(|check| check.check_type == CheckType::Host) {
+            check.hops = CheckSlot::PRESUMES;
+        }
     }
 
     /// The upper half of the `Sequence` of a call for `task`, if that has one.

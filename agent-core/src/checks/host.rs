@@ -16,6 +16,10 @@ impl CheckRun<'_, '_> {
     pub(crate) fn on_host_report(&mut self, health: Health, output: &str) {
         let parts = [output];
         let output = Output::Parts(&parts);
+        #[cfg(feature = "ordering")]
+        if health != Health::Critical && self.take_presumption(health) {
+            return;
+        }
         match self.slot().map(|slot| slot.check_type) {
             Some(CheckType::Host) => self.finish(health, &output),
             // The owner sets the state of a static check, e.g. maintenance mode. It applies at once: no runs are
@@ -23,6 +27,19 @@ impl CheckRun<'_, '_> {
             Some(CheckType::Static) => self.report(health, &output),
             Some(CheckType::Ttl | CheckType::Tcp | CheckType::Http) | None => {}
         }
+    }
+
+    /// If the host only presumes this run's result, ends the run with `health` as the initial status. Returns whether it has.
+    #[cfg(feature = "ordering")]
+    fn take_presumption(&mut self, health: Health) -> bool {
+        use crate::local::CheckSlot;
+        let presumes = |slot: &&mut CheckSlot| slot.check_type == CheckType::Host && slot.hops == CheckSlot::PRESUMES;
+        let Some(slot) = self.local.live_check(self.index).filter(presumes) else { return false };
+        (slot.hops, slot.good, slot.bad) = (0, 0, 0);
+        let due = self.now + slot.interval;
+        self.report(health, &Output::Parts(&[]));
+        self.local.schedule(self.index, due);
+        true
     }
 
     /// The host has not reported in time.

@@ -79,7 +79,7 @@ pub struct CheckSlot {
     /// Changes with every registration in this slot: a late result of an older one is dropped.
     pub(crate) generation: u8,
     /// Number of redirects that this run has followed (HTTP only), plus the flag [`AS_GET`]. If it is not 0, the
-    /// scratch area begins with the URL to request.
+    /// scratch area begins with the URL to request. A host's check only has the flag `PRESUMES` here.
     pub(crate) hops: u8,
     /// The owner has chosen the time of this run, perhaps the same for many checks.
     pub(crate) is_hastened: bool,
@@ -87,7 +87,10 @@ pub struct CheckSlot {
 
 #[cfg(feature = "ordering")]
 impl CheckSlot {
-    /// Whether it only counts as healthy because of its initial status, until a run decides.
+    /// Flag in `hops`: the host only presumes the result of this run.
+    pub(crate) const PRESUMES: u8 = 0x40;
+
+    /// Whether it only counts as healthy because of its initial status or a presumed result, until a run decides.
     pub(crate) fn is_presumed_healthy(&self) -> bool {
         let runs = !matches!(self.check_type, CheckType::Static | CheckType::Ttl);
         runs && self.health != Health::Critical && self.good == 0 && self.output_len == 0

@@ -227,13 +227,40 @@ fn an_alias_follows_an_initial_status_unless_the_catalog_has_a_result() -> Resul
     })
 }
 
+/// The service `db` with an initial status and this script, and `shop` with an alias of it.
+fn db(script: &str) -> Value {
+    let check = json!({"args": ["sh", "-c", script], "interval": "1h", "timeout": "10m", "status": "passing"});
+    let services = json!([{"name": "db", "check": check}, {"name": "shop", "check": {"alias_service": "db"}}]);
+    json!({"services": services, "enable_local_script_checks": true})
+}
+
+#[test]
+fn an_alias_that_has_run_before_the_join_does_not_end_its_failure() -> Result<()> {
+    let mut cluster = Cluster::plain().start()?;
+    let name = cluster.add_client(Program::Lictor, &db("exit 2"))?.name.clone();
+    until("its failure", || has(&cluster.get("/v1/health/checks/shop")?.to_string(), "failing"))?;
+    let client = &mut cluster.clients[0];
+    client.kill()?;
+    client.set(&db("sleep 300"))?;
+    client.set(&json!({"node_meta": {"start": "second"}}))?;
+    cluster.servers[0].kill()?;
+    client.restart()?;
+    until("its presumption", || {
+        has(&client.http.get("/v1/agent/checks")?["service:shop"].to_string(), r#""Status":"passing""#)
+    })?;
+
+    cluster.servers[0].restart()?;
+    until("its sync", || has(&cluster.get(&format!("/v1/catalog/node/{name}"))?.to_string(), "second"))?;
+    wait::holds("the failure", Duration::from_secs(3), || {
+        has(&cluster.get("/v1/health/checks/shop")?.to_string(), r#""Status":"critical""#)
+    })?;
+    until("its result", || {
+        has(&cluster.clients[0].http.get("/v1/agent/checks")?["service:shop"].to_string(), "failing")
+    })
+}
+
 #[test]
 fn an_alias_keeps_the_last_result_without_a_leader_and_then_without_servers() -> Result<()> {
-    let db = |script: &str| {
-        let check = json!({"args": ["sh", "-c", script], "interval": "1h", "timeout": "10m", "status": "passing"});
-        let services = json!([{"name": "db", "check": check}, {"name": "shop", "check": {"alias_service": "db"}}]);
-        json!({"services": services, "enable_local_script_checks": true})
-    };
     let mut cluster = Cluster::plain().servers(2).start()?;
     let name = cluster.add_client(Program::Lictor, &db("exit 2"))?.name.clone();
     cluster.node(&name).wait_for_check("service:db", "critical")?;

@@ -33,7 +33,7 @@ pub(crate) struct Alias {
     /// Datacenter of both nodes.
     pub datacenter: String,
     /// What the catalog has last said about the local checks that only have their initial status.
-    pub last_results: Mutex<Vec<HealthCheck>>,
+    pub last_results: Mutex<Option<Vec<HealthCheck>>>,
 }
 
 /// Runs the check once, and returns its health and output. `token` is for the checks of the alias's node.
@@ -52,9 +52,15 @@ pub(crate) async fn look(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, t
 /// A check that only passes by its initial status has its last result in the catalog. That counts too, or the alias would end
 /// a failure from before the start.
 async fn here(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, token: String) -> Option<Vec<HealthCheck>> {
-    let last_results = last_results(alias, presumed_checks(alias, handle).await, rpc, token).await;
+    let presumed = presumed_checks(alias, handle).await;
+    let last_results = last_results(alias, &presumed, rpc, token).await;
+    if last_results.is_none() {
+        let id = alias.id.clone();
+        // This only fails if the agent stops.
+        let _ = handle.with(move |agent, _| agent.presume_next_result(&id)).await;
+    }
     let mut checks = crate::core_types::checks_for(handle, alias.own_node.clone(), alias.service.clone()).await;
-    checks.extend(last_results);
+    checks.extend(last_results.into_iter().flatten());
     // An alias of the node counts for all services anyway. If it also counted here, two aliases would keep each other critical.
     checks.retain(|check| !(check.service_id.is_empty() && check.kind == "alias"));
     let service = alias.service.clone();
@@ -63,28 +69,26 @@ async fn here(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, token: Strin
     exists.then_some(checks)
 }
 
-/// Returns the local checks with these IDs as the catalog has them. If no server answers, its last answer counts, and there may be
-/// none: that is no failure of the target, and the next run asks again.
-async fn last_results(alias: &Alias, ids: BTreeSet<String>, rpc: &Rpc, token: String) -> Vec<HealthCheck> {
+/// Returns the local checks with these IDs as the catalog has them. If no server answers, its last answer counts.
+/// `None`: there has been none. That is no failure of the target, and the next run asks again.
+async fn last_results(alias: &Alias, ids: &BTreeSet<String>, rpc: &Rpc, token: String) -> Option<Vec<HealthCheck>> {
+    if ids.is_empty() {
+        return Some(Vec::new());
+    }
     let read = async |allow_stale, limit| {
         let options = QueryOptions { allow_stale, token: token.clone(), ..QueryOptions::default() };
         let request = NodeRequest { datacenter: alias.datacenter.clone(), node: alias.node.clone(), options };
         let reply: HealthChecksReply = timeout(limit, rpc.call("Health.NodeChecks", &request)).await.ok()?.ok()?;
         Some(reply.health_checks.unwrap_or_default())
     };
-    let mut answer = None;
-    if !ids.is_empty() {
-        // The leader comes first, because a server that has just started may not have applied its log.
-        answer = read(false, LEADER_TIMEOUT).await;
-        if answer.is_none() {
-            answer = read(true, FOLLOWER_TIMEOUT).await;
-        }
-    }
+    // The leader comes first, because a server that has just started may not have applied its log.
+    let answer = match read(false, LEADER_TIMEOUT).await {
+        None => read(true, FOLLOWER_TIMEOUT).await,
+        answer => answer,
+    };
     let mut results = lock(&alias.last_results);
-    if let Some(answer) = answer {
-        *results = answer;
-    }
-    results.retain(|check| ids.contains(&check.check_id));
+    *results = answer.or(results.take());
+    results.as_mut()?.retain(|check| ids.contains(&check.check_id));
     results.clone()
 }
 
