@@ -4,6 +4,7 @@ mod bootstrap_expect;
 mod findings;
 mod forgotten;
 mod former_node_id;
+mod no_room;
 mod raft_servers;
 mod roll_call;
 mod storage;
@@ -173,17 +174,10 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     let mut settings = raft::Config::new(own.clone(), u32::from(config.raft_multiplier), seed);
     settings.snapshot_threshold = config.raft_snapshot_threshold.unwrap_or(settings.snapshot_threshold);
     settings.trailing_logs = config.raft_trailing_logs.unwrap_or(settings.trailing_logs);
-    let raft = Raft::open(
-        settings,
-        disk,
-        Machine::new(store.clone()),
-        security.raft_connector(if config.bind_addr.is_unspecified() {
-            config.advertise_addr
-        } else {
-            config.bind_addr
-        }),
-        Arc::new(move |ip| known.is_server_address(ip)),
-    )?;
+    let source = if config.bind_addr.is_unspecified() { config.advertise_addr } else { config.bind_addr };
+    let (connector, is_server) = (security.raft_connector(source), Arc::new(move |ip| known.is_server_address(ip)));
+    let open = || Raft::open(settings, disk.clone(), Machine::new(store.clone()), connector, is_server);
+    let raft = no_room::report_during(&config, disk.clone(), open).await?;
     let (mut tasks, servers, (news_out, news)) = (JoinSet::new(), servers_out.subscribe(), mpsc::channel(NEWS));
     tasks.spawn(crate::own_address::announce(&config, &handle));
     let (storage_out, storage) =

@@ -15,6 +15,8 @@ struct Card {
 
 impl Card {
     const MOUNT: &str = "mount -o loop,errors=remount-ro image card";
+    /// ext4 frees a few blocks with each sync.
+    const FILL: &str = "for round in 1 2 3; do dd if=/dev/zero bs=1k >>card/film; sync -f card; done";
 
     fn new() -> Result<Self> {
         let folder = tempfile::tempdir()?;
@@ -127,7 +129,7 @@ fn a_disk_on_which_the_reserve_frees_no_room_is_an_alert() -> Result<()> {
     wait_for_alerts(&cluster.receiver, &expected)?;
     // If root has filled the disk, another user does not get the blocks that its reserve frees. A sparse file frees none either.
     card.run("truncate -s 0 card/data/raft/reserve && truncate -s 1M card/data/raft/reserve")?;
-    card.run("for round in 1 2 3; do dd if=/dev/zero bs=1k >>card/film; sync -f card; done")?;
+    card.run(Card::FILL)?;
     expected.push("firing disk-failure");
     has(text(&wait_for_alerts(&cluster.receiver, &expected)?, "output"), "completely full")?;
 
@@ -138,4 +140,28 @@ fn a_disk_on_which_the_reserve_frees_no_room_is_an_alert() -> Result<()> {
     card.run("rm card/film")?;
     wait::until("its end", SETTLE_TIMEOUT, || wait::check(has_ended(), String::new))?;
     cluster.cli().wait_for("kv get colour", &["green"]).map(drop)
+}
+
+#[test]
+fn a_start_that_waits_for_room_is_an_alert_and_ends_on_a_signal() -> Result<()> {
+    let card = Card::new()?;
+    let mut cluster = server_on(&card, json!({}))?;
+    let server = &mut cluster.servers[0];
+    server.kill()?;
+    card.run(": >card/data/raft/reserve")?;
+    // Each start writes a little, until the log's last block is full. The HTTP port only answers after that write.
+    wait::until("a start that waits", 2 * SETTLE_TIMEOUT, || {
+        card.run(Card::FILL)?;
+        server.restart()?;
+        if wait::until("its start", QUIET, || server.http.get("/v1/agent/self")).is_err() {
+            return Ok(());
+        }
+        server.kill()?;
+        Err("it has had room".into())
+    })?;
+    let is_it = |(name, alert): &(String, Value)| {
+        name == "firing disk-failure" && text(alert, "output").contains("completely full")
+    };
+    wait::until("the alert", SETTLE_TIMEOUT, || wait::check(alerts(&cluster.receiver).iter().any(is_it), String::new))?;
+    cluster.servers[0].terminate().map(drop)
 }
