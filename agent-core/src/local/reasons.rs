@@ -63,6 +63,14 @@ impl Local<'_> {
         }
     }
 
+    /// Like [`Local::forget_token`], for an entry that the catalog lacks. A request would end the loss of any service with that ID,
+    /// also one that the entry's token may not write.
+    #[cfg(feature = "ordering")]
+    pub(super) fn repeat_removal(&mut self, key: Key) {
+        self.change(key, REQUESTED, 0);
+        self.forget_token(key);
+    }
+
     /// Whether a denied removal has a reason, and no other token to try. A read cannot tell whether the catalog still has the
     /// service, because the token may not see it.
     pub(super) fn must_keep_removal(&self, key: Key) -> bool {

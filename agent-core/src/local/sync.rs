@@ -516,7 +516,7 @@ impl Sync {
                     && local.flags_of(key) & flag::DELETED != 0
                     && !local.token_of(key).is_empty() =>
             {
-                local.forget_token(key);
+                local.repeat_removal(key);
                 local.dirty = true;
             }
             Call::Drop(key) if done || kind == ErrorKind::UnknownEntry => {

@@ -114,5 +114,7 @@ fn a_removal_that_an_own_token_cannot_make_yet_is_repeated_with_that_of_the_node
         let removals = world.server.calls.iter().filter(|(method, _)| method.ends_with("Deregister"));
         let tokens = Vec::from_iter(removals.map(|(_, args)| args["Token"].as_str().unwrap_or_default()));
         assert_eq!(tokens, ["own", ""], "{error}");
+        let repeated = world.server.calls.iter().rfind(|(method, _)| method.ends_with("Deregister")).unwrap();
+        assert!(repeated.1["Reason"].is_null(), "it would end the loss of another service: {repeated:?}");
     }
 }
