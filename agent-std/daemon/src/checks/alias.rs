@@ -73,6 +73,7 @@ async fn here(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, token: Strin
 /// `None`: there has been none. That is no failure of the target, and the next run asks again.
 async fn last_results(alias: &Alias, ids: &BTreeSet<String>, rpc: &Rpc, token: String) -> Option<Vec<HealthCheck>> {
     if ids.is_empty() {
+        *lock(&alias.last_results) = None;
         return Some(Vec::new());
     }
     let read = async |allow_stale, limit| {
