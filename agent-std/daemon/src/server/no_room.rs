@@ -28,6 +28,8 @@ pub(super) async fn report_during<T>(config: &Arc<Settings>, disk: Arc<dyn Disk>
 }
 
 async fn report(config: Arc<Settings>, disk: Arc<dyn Disk>, mut has_opened: oneshot::Receiver<()>) {
+    // A signal may come before the wait begins.
+    let signals = Signals::listen();
     while !disk.has_awaited_room() {
         tokio::select! {
             _ = &mut has_opened => return,
@@ -36,7 +38,7 @@ async fn report(config: Arc<Settings>, disk: Arc<dyn Disk>, mut has_opened: ones
     }
     let mut alert = LastAlert::new(&config, Finding::disk_without_room(&config.node_name));
     let stopped = async {
-        match Signals::listen() {
+        match signals {
             Ok(mut signals) => while signals.next().await == HandledSignal::Hangup {},
             Err(_) => std::future::pending().await,
         }
