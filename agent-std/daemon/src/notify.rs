@@ -173,10 +173,10 @@ impl<'a> Notifier<'a> {
     /// Raft only waits again at its next write after a restart.
     fn lacks_room_alone(&mut self) -> bool {
         let Parts { raft, storage, .. } = &self.parts;
-        let is_reported = self.own.outbox().tracker.open().any(|alert| alert.kind == ProblemKind::DiskFailure);
+        let is_reported = self.own.outbox().tracker.open().any(|alert| alert.kind == ProblemKind::Disk);
         let Storage { disk, waits_for_room, .. } = *storage.borrow();
-        (waits_for_room || (is_reported && disk != DiskState::Stalled && raft.is_disk_full()))
-            && raft.servers().voters() == 1
+        let goes_on = is_reported && disk != DiskState::Stalled && raft.is_disk_full();
+        (waits_for_room || goes_on) && raft.servers().voters() == 1
     }
 
     /// Follows what no leader can report.

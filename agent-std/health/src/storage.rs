@@ -40,7 +40,7 @@ impl Finding {
     pub fn disk_without_room(node: &str) -> Self {
         let text = "the disk of data_dir is completely full, so this server saves no changes and sends no other alerts. \
                     Make room on that disk";
-        Finding::new(ProblemKind::DiskFailure, node, text).critical()
+        Finding::new(ProblemKind::Disk, node, text).critical()
     }
 
     /// The server `node` does not start, because its log or snapshot is damaged.

@@ -29,7 +29,7 @@ const CATCH_UP: Duration = Duration::from_secs(10);
 /// The longest time for which messages wait for the file. The alert may be about the disk itself.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reports that there is no leader, that the leader has no receiver, or that the disk of a single server has failed.
+/// Reports that there is no leader, that the leader has no receiver, or that the disk of a single server has failed or has no room.
 pub struct OwnAlerts {
     /// `None` if the server cannot run.
     server: Option<Server>,
@@ -76,8 +76,9 @@ impl OwnAlerts {
         let health = Health::new(&[], found, false);
         let alert = |symptom: &Symptom<'_>| {
             let alert = Alert::new(symptom, now.unix);
-            // A disk may have failed long before the server notices it.
-            Alert { outage: outage.to_owned(), is_untimed: alert.kind == ProblemKind::DiskFailure, ..alert }
+            // A disk may have failed or filled up long before the server notices it.
+            let is_untimed = matches!(alert.kind, ProblemKind::Disk | ProblemKind::DiskFailure);
+            Alert { outage: outage.to_owned(), is_untimed, ..alert }
         };
         let present = health.symptoms().iter().map(alert).collect();
         self.outbox.tracker.observe(present, now.unix, |_| Absence::Recovered);

@@ -130,12 +130,12 @@ fn a_disk_on_which_the_reserve_frees_no_room_is_an_alert() -> Result<()> {
     // If root has filled the disk, another user does not get the blocks that its reserve frees. A sparse file frees none either.
     card.run("truncate -s 0 card/data/raft/reserve && truncate -s 1M card/data/raft/reserve")?;
     card.run(Card::FILL)?;
-    expected.push("firing disk-failure");
+    expected.push("firing disk");
     has(text(&wait_for_alerts(&cluster.receiver, &expected)?, "output"), "completely full")?;
 
     cluster.servers[0].kill()?;
     cluster.servers[0].restart()?;
-    let has_ended = || alerts(&cluster.receiver).iter().any(|(name, _)| name == "resolved disk-failure");
+    let has_ended = || alerts(&cluster.receiver).iter().any(|(name, _)| name == "resolved disk");
     wait::holds("the alert", QUIET, || wait::check(!has_ended(), || "the restart has ended it".into()))?;
     card.run("rm card/film")?;
     wait::until("its end", SETTLE_TIMEOUT, || wait::check(has_ended(), String::new))?;
@@ -159,9 +159,8 @@ fn a_start_that_waits_for_room_is_an_alert_and_ends_on_a_signal() -> Result<()> 
         server.kill()?;
         Err("it has had room".into())
     })?;
-    let is_it = |(name, alert): &(String, Value)| {
-        name == "firing disk-failure" && text(alert, "output").contains("completely full")
-    };
+    let is_it =
+        |(name, alert): &(String, Value)| name == "firing disk" && text(alert, "output").contains("completely full");
     wait::until("the alert", SETTLE_TIMEOUT, || wait::check(alerts(&cluster.receiver).iter().any(is_it), String::new))?;
     cluster.servers[0].terminate().map(drop)
 }
