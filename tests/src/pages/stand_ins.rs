@@ -8,7 +8,8 @@ cat > /usr/local/bin/systemctl <<'END'
 #!/bin/sh
 set -e
 wants=/etc/systemd/system/sockets.target.wants
-value() { sed -n "s,^$2=[+-]*,,p" /etc/systemd/system/"$1" | sed 's,^[a-z/]*/bin/,,'; }
+unit() { sed -z 's,\\\n, ,g; s,\$\$,$,g' /etc/systemd/system/"$1"; }
+value() { unit "$1" | sed -n "s,^$2=[+-]*,,p" | sed 's,^[a-z/]*/bin/,,'; }
 runs() { [ -e /run/lictor.pid ] && grep -qs '^State:.[^Z]' "/proc/$(cat /run/lictor.pid)/status"; }
 stop() { if runs; then kill "$(cat /run/lictor.pid)"; while runs; do sleep 0.1; done; fi; rm -rf /run/lictor; }
 start() {
