@@ -166,6 +166,9 @@ impl<'a> Notifier<'a> {
         }
         if !self.parts.is_stalled_alone() {
             GivingWay::new(Box::pin(self.cluster.follow(notify.format, notify.after, self.clock))).await;
+            if let Some(outbox) = self.cluster.outbox() {
+                self.own.outbox().hand_over(ProblemKind::Disk, outbox);
+            }
         }
     }
 

@@ -197,6 +197,15 @@ impl Backlog {
         }
     }
 
+    /// Drops all changes and repeats of an alert, which do not count as skipped.
+    pub fn forget(&mut self, key: &Key) {
+        for status in [Status::Resolved, Status::Firing] {
+            self.is_changed |= self.changes.remove(&(status, key.clone())).is_some_and(|change| !change.is_repeat);
+        }
+        self.recent.remove(key);
+        self.set_aside.remove(key);
+    }
+
     /// Gives a change up.
     pub fn skip(&mut self, id: &Id) {
         if self.changes.remove(id).is_some_and(|change| !change.is_repeat) {

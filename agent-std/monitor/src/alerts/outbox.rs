@@ -139,6 +139,18 @@ impl Outbox {
         self.backlog.is_empty()
     }
 
+    /// Leaves the alerts of this kind to `other`, once that has stored and delivered them. The receiver cannot tell the two
+    /// outboxes apart, so an end from this one, or its repeat, would end the alert of the other.
+    pub fn hand_over(&mut self, kind: ProblemKind, other: &Outbox) {
+        if other.is_changed() || !other.is_delivered() {
+            return;
+        }
+        for key in other.tracker.open().filter(|alert| alert.kind == kind).map(Alert::key) {
+            self.backlog.is_changed |= self.tracker.forget(&key);
+            self.backlog.forget(&key);
+        }
+    }
+
     /// Whether it differs from what is stored. It must be stored before the next message is sent, so that the next leader
     /// ends every alert whose beginning may have arrived.
     pub fn is_changed(&self) -> bool {

@@ -93,6 +93,11 @@ impl Tracker {
         }
     }
 
+    /// Stops following a symptom, without an end. Returns whether its alert was open.
+    pub fn forget(&mut self, key: &Key) -> bool {
+        self.entries.remove(key).is_some_and(|entry| entry.reported().is_some())
+    }
+
     /// Returns the alerts whose beginning was reported, and whose end was not.
     pub fn open(&self) -> impl Iterator<Item = &Alert> {
         self.entries.values().filter_map(Entry::reported)
