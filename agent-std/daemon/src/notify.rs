@@ -19,6 +19,7 @@ use agent_base::{
     long_work::GivingWay,
 };
 use agent_config::{Notify, Receiver, Settings};
+use agent_core::pool::MemberStatus;
 use agent_health::{Announced, Delivery, DeliveryError, Finding, ProblemKind};
 use agent_monitor::alerts::{ClusterAlerts, Delivered, Failure, LOG, Outbox, OwnAlerts, Style, is_confirmed};
 use agent_rpc::tls::Security;
@@ -67,10 +68,26 @@ impl Parts {
         self.reloaded.get().map_or_else(|| self.config.clone(), |settings| settings.borrow().clone())
     }
 
+    /// Whether Raft waits for this server's disk.
+    fn is_stalled(&self) -> bool {
+        let Storage { disk, waits_for_room, .. } = *self.storage.borrow();
+        disk == DiskState::Stalled || waits_for_room
+    }
+
     /// Whether this is the only server, and Raft waits for its disk. The alerts of the cluster can then not be sent.
     fn is_stalled_alone(&self) -> bool {
-        let Storage { disk, waits_for_room, .. } = *self.storage.borrow();
-        (disk == DiskState::Stalled || waits_for_room) && self.raft.servers().voters() == 1
+        self.is_stalled() && self.raft.servers().voters() == 1
+    }
+
+    /// Whether Raft waits for this server's disk, and the voters with a working disk are no majority. A Raft that waits still
+    /// names its last leader.
+    fn is_stalled_without_quorum(&self) -> bool {
+        let is_of_disk = |announced| matches!(announced, Announced::DiskFull | Announced::DiskStalled);
+        let working = || {
+            let voters = self.members.voters(&self.config.datacenter, MemberStatus::Alive);
+            voters.iter().filter(|voter| !Announced::of(voter).any(is_of_disk)).count()
+        };
+        self.is_stalled() && 2 * working() <= self.raft.servers().voters()
     }
 }
 
@@ -192,12 +209,19 @@ impl<'a> Notifier<'a> {
             name != config.node_name && servers.iter().any(|it| it.name == name && Delivery::of(it).is_none())
         };
         let mut outage = String::new();
-        let found = match &status.leader {
+        let is_stalled = self.parts.is_stalled_without_quorum();
+        let found = match status.leader.as_ref().filter(|_| !is_stalled) {
             _ if lacks_room => vec![Finding::disk_without_room(&config.node_name)],
             _ if self.parts.is_stalled_alone() => vec![Finding::stalled_disk(&config.node_name)],
             None => {
-                let (mut finding, servers) = (Finding::no_leader(), missing_leader::found(config, raft, members));
-                finding.text = format!("{}. Seen by {}: {servers}", finding.text, config.node_name);
+                let mut finding = Finding::no_leader();
+                let cause = if is_stalled {
+                    "its disk is full or stalled, and too few servers have one that works. See `lictor status`"
+                        .to_owned()
+                } else {
+                    missing_leader::found(config, raft, members).to_string()
+                };
+                finding.text = format!("{}. Seen by {}: {cause}", finding.text, config.node_name);
                 if let Some(address) = lost_address(&self.parts) {
                     finding.text += &format!(". Its address {address} is gone, so the others may still have a leader");
                 }
