@@ -1,4 +1,4 @@
-//! The disk of a single server turns read-only, or stalls.
+//! A disk that no leader can report turns read-only, stalls, or fills up.
 
 use std::{fs, os::unix::fs::symlink, path::PathBuf};
 
@@ -117,9 +117,31 @@ fn a_stalled_disk_is_an_alert_and_a_slow_one_is_not() -> Result<()> {
 }
 
 #[test]
-fn a_disk_on_which_the_reserve_frees_no_room_is_an_alert() -> Result<()> {
+fn servers_whose_shared_storage_stalls_report_that_they_have_no_leader() -> Result<()> {
     let card = Card::new()?;
-    let mut cluster = server_on(&card, json!({}))?;
+    let on_card = |_, host| json!({"data_dir": card.path().join(format!("data-{host}"))});
+    let cluster = Cluster::plain().servers(3).settings_of(on_card).start()?;
+    enable_alerts(&cluster)?;
+    card.run("fsfreeze --freeze card")?;
+    let frozen = Frozen(&card);
+    // Every Raft hangs in this write, so none of them notices that the leader is silent.
+    let mut write = Process::start("kv put", cluster.command("kv put colour red"), &cluster.path("put.log"))?;
+    wait::until("the alert", 2 * SETTLE_TIMEOUT, || has_got(&cluster, "firing no-leader", "full or stalled"))?;
+    write.kill()?;
+
+    drop(frozen);
+    wait::until("its end", SETTLE_TIMEOUT, || has_got(&cluster, "resolved no-leader", ""))
+}
+
+/// Checks that the receiver has got an alert such as `firing disk`, with this text in its output.
+fn has_got(cluster: &Cluster, wanted: &str, part: &str) -> Result<()> {
+    let all = alerts(&cluster.receiver);
+    let is_it = |(name, alert): &(String, Value)| name == wanted && text(alert, "output").contains(part);
+    wait::check(all.iter().any(is_it), || format!("{all:?}"))
+}
+
+/// Fills the card so that Raft waits for room, and waits for the server's own alert.
+fn fill_beyond_the_reserve(card: &Card, cluster: &Cluster) -> Result<()> {
     // With these open alerts, the record of the next one does not fit into the log's last block.
     let mut expected = vec!["firing check"; 8];
     for number in 0..expected.len() {
@@ -131,7 +153,14 @@ fn a_disk_on_which_the_reserve_frees_no_room_is_an_alert() -> Result<()> {
     card.run("truncate -s 0 card/data/raft/reserve && truncate -s 1M card/data/raft/reserve")?;
     card.run(Card::FILL)?;
     expected.push("firing disk");
-    has(text(&wait_for_alerts(&cluster.receiver, &expected)?, "output"), "completely full")?;
+    has(text(&wait_for_alerts(&cluster.receiver, &expected)?, "output"), "completely full")
+}
+
+#[test]
+fn a_disk_on_which_the_reserve_frees_no_room_is_an_alert() -> Result<()> {
+    let card = Card::new()?;
+    let mut cluster = server_on(&card, json!({}))?;
+    fill_beyond_the_reserve(&card, &cluster)?;
 
     cluster.servers[0].kill()?;
     cluster.servers[0].restart()?;
@@ -140,6 +169,34 @@ fn a_disk_on_which_the_reserve_frees_no_room_is_an_alert() -> Result<()> {
     card.run("rm card/film")?;
     wait::until("its end", SETTLE_TIMEOUT, || wait::check(has_ended(), String::new))?;
     cluster.cli().wait_for("kv get colour", &["green"]).map(drop)
+}
+
+#[test]
+fn the_end_of_a_full_disk_is_not_repeated_once_it_is_full_again() -> Result<()> {
+    let card = Card::new()?;
+    let cluster = server_on(&card, json!({}))?;
+    fill_beyond_the_reserve(&card, &cluster)?;
+    let is_last = |wanted: &str| {
+        let last = alerts(&cluster.receiver).pop().unwrap_or_default().0;
+        wait::check(last == wanted, || last.clone())
+    };
+    card.run("rm card/film")?;
+    wait::until("its end", SETTLE_TIMEOUT, || wait::holds("its end", QUIET, || is_last("resolved disk")))?;
+
+    // Raft goes on with this much room, so the next alert is the leader's.
+    card.run(&format!("{}; truncate -s -512K card/film", Card::FILL))?;
+    wait::until("the next alert", SETTLE_TIMEOUT, || is_last("firing disk"))?;
+
+    // After a reload, Alertmanager gets the open alerts and the recent ends at once.
+    cluster.set_notify(&json!({"url": cluster.receiver.url("/"), "format": "alertmanager", "after": "1s"}))?;
+    let has_one_repeat = || {
+        let mut all: Vec<Value> = cluster.receiver.requests().iter().flat_map(|it| list(&it.body).to_vec()).collect();
+        all.retain(|alert| alert["labels"]["kind"] == "disk");
+        let is_of_leader = |alert: &Value| text(&alert["annotations"], "description").contains("data_dir is full");
+        wait::check(matches!(&all[..], [alert] if is_of_leader(alert)), || format!("{all:?}"))
+    };
+    wait::until("the repeat", SETTLE_TIMEOUT, has_one_repeat)?;
+    wait::holds("the repeat", QUIET, has_one_repeat)
 }
 
 #[test]
@@ -159,8 +216,6 @@ fn a_start_that_waits_for_room_is_an_alert_and_ends_on_a_signal() -> Result<()> 
         server.kill()?;
         Err("it has had room".into())
     })?;
-    let is_it =
-        |(name, alert): &(String, Value)| name == "firing disk" && text(alert, "output").contains("completely full");
-    wait::until("the alert", SETTLE_TIMEOUT, || wait::check(alerts(&cluster.receiver).iter().any(is_it), String::new))?;
+    wait::until("the alert", SETTLE_TIMEOUT, || has_got(&cluster, "firing disk", "completely full"))?;
     cluster.servers[0].terminate().map(drop)
 }
