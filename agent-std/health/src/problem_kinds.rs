@@ -331,7 +331,8 @@ impl Announced {
             }
             Self::DiskFull => new(
                 ProblemKind::Disk,
-                "the disk of data_dir is full. If that is so on most servers, all other states may be out of date",
+                "the disk of data_dir is full. Make room on that disk. Unless most servers have room, new failures are not \
+                 reported, and all other states may be out of date",
             )
             .critical(),
             Self::DiskStalled => Finding::stalled_disk(node),
