@@ -82,7 +82,9 @@ impl Parts {
     /// Whether Raft waits for this server's disk, and the voters with a working disk are no majority. A Raft that waits still
     /// names its last leader.
     fn is_stalled_without_quorum(&self) -> bool {
-        let is_of_disk = |announced| matches!(announced, Announced::DiskFull | Announced::DiskStalled);
+        // A voter with a full disk may still work, so the alert may be wrong. A stalled disk could not store it for its end.
+        let waits_for_room = self.storage.borrow().waits_for_room;
+        let is_of_disk = |it| it == Announced::DiskStalled || (waits_for_room && it == Announced::DiskFull);
         let working = || {
             let voters = self.members.voters(&self.config.datacenter, MemberStatus::Alive);
             voters.iter().filter(|voter| !Announced::of(voter).any(is_of_disk)).count()

@@ -133,6 +133,25 @@ fn servers_whose_shared_storage_stalls_report_that_they_have_no_leader() -> Resu
     wait::until("its end", SETTLE_TIMEOUT, || has_got(&cluster, "resolved no-leader", ""))
 }
 
+#[test]
+fn a_stalled_follower_beside_a_full_one_leaves_the_alerts_to_the_leader() -> Result<()> {
+    let cards = [Card::new()?, Card::new()?, Card::new()?];
+    let on_card = |_, host: u8| json!({"data_dir": cards[usize::from(host) - 1].path().join("data")});
+    let cluster = Cluster::plain().servers(3).settings_of(on_card).start()?;
+    enable_alerts(&cluster)?;
+    let leader = cluster.leader()?;
+    let (full, stalled) = (&cards[(leader + 1) % 3], &cards[(leader + 2) % 3]);
+    full.run(&format!("{}; truncate -s -512K card/film", Card::FILL))?;
+    wait_for_alerts(&cluster.receiver, &["firing disk"])?;
+
+    stalled.run("fsfreeze --freeze card")?;
+    let _frozen = Frozen(stalled);
+    cluster.servers[leader].cli().run("kv put colour red")?;
+    let both = ["firing disk", "firing disk-failure"];
+    wait_for_alerts(&cluster.receiver, &both)?;
+    wait::holds("no further alert", QUIET, || has_alerts(&cluster.receiver, &both).map(drop))
+}
+
 /// Checks that the receiver has got an alert such as `firing disk`, with this text in its output.
 fn has_got(cluster: &Cluster, wanted: &str, part: &str) -> Result<()> {
     let all = alerts(&cluster.receiver);
