@@ -23,8 +23,24 @@ const QUIET: Duration = Duration::from_secs(4);
 /// Gives the servers a receiver and a heartbeat.
 fn enable_alerts(cluster: &Cluster) -> Result<()> {
     let receiver = &cluster.receiver;
+    if cluster.servers.len() > 1 {
+        cluster.set_notify(&json!({"url": receiver.url("/")}))?;
+        wait_until_settled(cluster)?;
+    }
     cluster.set_notify(&json!({"url": receiver.url("/"), "heartbeat_url": receiver.url("/beat"), "after": "1s"}))?;
     wait_for_heartbeat(cluster, 0)
+}
+
+/// Waits until no server sees a problem. If `after` is 1 s, a server that has not registered since `acl enable` is an alert,
+/// and so is one that is reloaded later than the others.
+fn wait_until_settled(cluster: &Cluster) -> Result<()> {
+    for server in &cluster.servers {
+        server.wait_for_log("Synced node info")?;
+    }
+    for server in &cluster.servers {
+        server.cli().with_token(&cluster.token).wait_for("status", &["No check fails"])?;
+    }
+    Ok(())
 }
 
 fn heartbeats(cluster: &Cluster) -> usize {

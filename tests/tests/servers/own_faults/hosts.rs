@@ -37,7 +37,9 @@ fn without_its_address_a_server_does_not_know_its_hosts() -> Result<()> {
     let (own, nas) = (switch.host(Ipv4Addr::new(10, 9, 0, 1))?, switch.host(Ipv4Addr::new(10, 9, 0, 2))?);
     let port = nas.inside(|| Ok(TcpListener::bind((nas.address, 80))?))?;
     own.inside(|| {
-        let cluster = Cluster::secure().address(own.address).alerts("1s").start()?;
+        let cluster = Cluster::secure().address(own.address).start()?;
+        wait_until_settled(&cluster)?;
+        cluster.enable_alerts("1s")?;
         let change = |verb| output(Command::new("ip").args(["address", verb, "10.9.0.1/24", "dev", "eth0"]));
         cluster.manage("services register -name=nas -address=10.9.0.2 -port=80 -tcp -interval=1s")?;
 

@@ -27,11 +27,12 @@ fn a_test_goes_through_the_leader_and_another_receiver_is_a_warning() -> Result<
     let mut cluster = Cluster::secure().servers(3).start()?;
     let leader = cluster.leader()?;
     cluster.servers.swap(2, leader);
-    // No server could register before `acl enable`, and that would be an alert after one second.
-    cluster.servers.iter().try_for_each(|server| server.wait_for_log("Synced node info"))?;
-    cluster.servers[2].cli().with_token(&cluster.token).wait_for("status", &["No check fails"])?;
     let notify = |path| json!({"url": cluster.receiver.url(path), "after": "1s"});
     let (old, new) = (notify("/old"), notify("/new"));
+    for server in &cluster.servers {
+        set_lictor(server, &cluster.token, &json!({"notify": {"url": old["url"]}}))?;
+    }
+    wait_until_settled(&cluster)?;
     for server in &cluster.servers {
         set_lictor(server, &cluster.token, &json!({"notify": old}))?;
     }
