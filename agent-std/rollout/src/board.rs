@@ -87,8 +87,17 @@ pub fn abandoned(metadata: &Metadata) -> Option<(u32, String)> {
 }
 
 impl Board {
+    /// Returns the first thing that is missing or worse than it was `before`, except for the `ignored` services and checks.
+    pub fn worse_than(&self, before: &Board, ignored: &BTreeSet<String>) -> Option<String> {
+        if !self.is_member {
+            return Some("it does not answer".to_owned());
+        }
+        let problem = self.problem.clone().filter(|_| before.problem.is_none());
+        problem.or_else(|| self.health.regression(&before.health, ignored).map(Regression::with_output))
+    }
+
     /// The worst of its checks.
-    pub(crate) fn severity(&self) -> Severity {
+    pub fn severity(&self) -> Severity {
         let worst = self.health.checks.values().map(|check| check.severity).max().unwrap_or(Severity::Passing);
         if self.problem.is_some() { Severity::Critical } else { worst }
     }

@@ -70,6 +70,20 @@ pub struct Limits {
     pub tolerate: usize,
 }
 
+impl Limits {
+    /// Divides the `boards` into the groups of a rollout in which none fails.
+    pub fn groups<'a, T>(&self, boards: &'a [T]) -> Vec<&'a [T]> {
+        let most = self.most.of(boards.len()).max(self.canary);
+        let (mut groups, mut rest, mut size) = (Vec::new(), boards, self.canary);
+        while !rest.is_empty() {
+            let (group, behind) = rest.split_at(size.min(rest.len()));
+            groups.push(group);
+            (rest, size) = (behind, size.saturating_mul(2).min(most));
+        }
+        groups
+    }
+}
+
 /// What the user has asked for.
 #[derive(Clone, Debug)]
 pub struct Plan {

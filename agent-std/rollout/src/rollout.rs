@@ -125,6 +125,11 @@ impl Rollout {
         })
     }
 
+    /// Notes a board that the command has no order for, so that the summary counts it. It is none of the rollout's boards.
+    pub fn leave_out(&mut self, name: String, why: String) {
+        self.states.insert(name, State::Skipped(why));
+    }
+
     /// Whether more boards have failed than may.
     pub fn is_stopped(&self) -> bool {
         self.failures() > self.plan.limits.tolerate
@@ -212,7 +217,7 @@ impl Rollout {
     }
 
     /// The size of the group after one of `size` boards, or of the first one after 0.
-    pub(crate) fn next_size(&self, size: usize) -> usize {
+    fn next_size(&self, size: usize) -> usize {
         (2 * size).clamp(self.plan.limits.canary, self.most)
     }
 

@@ -89,13 +89,10 @@ impl Rollout {
     pub fn preview(&self, boards: &Boards) -> Vec<String> {
         let waiting: Vec<&str> = self.candidates(boards).into_iter().map(|(name, _)| name.as_str()).collect();
         let mut lines = Vec::new();
-        let (mut rest, mut size) = (if self.is_stopped() { &[][..] } else { &waiting[..] }, 0);
-        let ordered = rest.len();
-        while !rest.is_empty() {
-            size = self.next_size(size);
-            let (group, behind) = rest.split_at(size.min(rest.len()));
+        let waiting = if self.is_stopped() { &[][..] } else { &waiting[..] };
+        let ordered = waiting.len();
+        for group in self.plan.limits.groups(waiting) {
             lines.push(format!("Group {}: {}", lines.len() + 1, group.join(", ")));
-            rest = behind;
         }
         let mut done = 0;
         for (name, board) in boards {
