@@ -18,6 +18,7 @@ use super::{
     cluster::folder,
     connect::ca::warn_of_end,
     context::{Context, Failure, Outcome, none},
+    device::record::seeds::Seeds,
     flags,
     health::versions_of,
     hints, missing_servers,
@@ -200,6 +201,7 @@ fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     warn_of_end(context, &client);
     if !wants_json && leader.leader {
         note_missing_receiver(context, matches, &client);
+        Seeds::of_command(context, matches, &client, site.as_deref()).warn(context);
     }
     match if is_check { result.0 } else { u8::from(!leader.leader) } {
         0 => Ok(()),

@@ -117,13 +117,13 @@ fn a_failure_leaves_nothing(cluster: &Cluster) -> Result<()> {
     };
     let before = counts()?;
     is_refused(each("name,node_id\nnorth,\nsouth,7\n"), "line 3")?;
-    is_refused(each("name\nnorth\noven\n"), "line 3: The name oven is in use")?;
+    is_refused(each("name\nnorth\nserver-1\n"), "line 3: server-1 is the name of a machine")?;
     fs::create_dir_all(cluster.path("boards/south.img"))?;
     is_refused(each("name\nnorth\nsouth\n"), "Error writing boards/south.img")?;
     wait::check(counts()? == before && !cluster.path("boards/north.img").exists(), || "something is left".into())?;
     fs::remove_dir(cluster.path("boards/south.img"))?;
     each("name\nnorth\nsouth\n")?;
-    has(&each("name\nnorth\nsouth\neast\n")?, "north keeps its token")?;
+    has(&each("name\nnorth\nsouth\neast\n")?, "Boards added: 1, skipped: 2")?;
     wait::check(counts()? == before.map(|count| count + 3), || "each board needs one token and one policy".into())
 }
 
@@ -206,7 +206,7 @@ fn a_table_has_sites(cluster: &Cluster) -> Result<()> {
     is_refused(each("name,site\nleft,Main Street 5\n"), "give it another name")?;
     is_refused(each("name,site\nleft,Main Street 5\nright,acme\n"), "line 2: the site \"Main Street 5\"")?;
     has(&each("name,Site\nleft,\nright,acme\n")?, "left has no site")?;
-    is_refused(each("name,site\nright,other\n"), "in use by a board at the site acme")?;
+    has(&each("name,site\nright,other\n")?, "in use by a board at the site acme")?;
     cluster.run("device set left -site=other")?;
     each("name,site,address\nleft,other,10.0.0.7/24\nright,,10.0.0.7/24\n")?;
     has_sites(cluster, &fs::read(cluster.path("sites/left.img"))?, &["other"])?;

@@ -317,6 +317,18 @@ fn an_outdated_copy_of_the_directory_undoes_nothing() -> Result<()> {
 }
 
 #[test]
+fn a_restore_names_the_boards_of_another_copy_that_it_locks_out() -> Result<()> {
+    let cluster = start()?;
+    output(Command::new("cp").args(["-a", "cluster", "copy"]).current_dir(cluster.path("")))?;
+    provision(&cluster, "early", "-cluster=copy")?;
+    cluster.manage("snapshot save old.snap")?;
+    let late = provision(&cluster, "late", "-cluster=copy")?;
+    has(&cluster.manage("snapshot restore old.snap")?, "device restore` there: late\n")?;
+    device(&cluster, "restore late -cluster=copy")?;
+    beat(&cluster, "late", &late)
+}
+
+#[test]
 fn a_record_follows_what_is_changed_by_hand() -> Result<()> {
     let cluster = start()?;
     provision(&cluster, "gate", "")?;

@@ -3,6 +3,7 @@
 //! ```text
 //! cluster/management-token          the token that may do everything
 //! cluster/gossip-key
+//! cluster/signing-key               signs OTA updates. Only `setup` and `device key` create it
 //! cluster/dc1-servers.txt           the servers that the cluster may have
 //! cluster/consul-agent-ca.pem       and its key
 //! cluster/server-1/agent.hcl        the settings of a machine, with its certificate beside it

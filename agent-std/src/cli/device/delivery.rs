@@ -1,22 +1,27 @@
-//! Changes one board: its record, the cluster, and the board itself by cable, over the air or through a file.
+//! Changes a board: its record, the cluster, and the board itself by cable or through a file. [`air`] changes any number of boards
+//! over the air.
 
-use std::{collections::BTreeMap, fs, path::Path, time::Duration};
+pub mod air;
 
-use agent_embedded::update::{Metadata, Protection};
+use std::{fs, path::Path, time::Duration};
+
+use agent_embedded::report::BOARD;
 
 use super::{
     cable::{
         emulated::Emulator,
+        flash,
         hardware::{self, Hardware},
         joining::{self, Waiter},
         model::{Kind, Model},
     },
+    cluster::nodes::{self, Nodes},
     error::Error,
-    ota::configure::{self, Fate, Options, Outgoing},
+    ota::configure,
     record::{
         Record,
         access::Access,
-        change::{Change, Intent},
+        change::{Change, Delivery, Intent},
         edit::Edit,
         output,
         registry::Registry,
@@ -25,7 +30,7 @@ use super::{
 };
 use crate::cli::{
     cluster::folder::{self, BOARD_IMAGE},
-    context::{Context, Outcome},
+    context::Context,
     interrupt::Interrupt,
 };
 
@@ -49,8 +54,7 @@ pub struct Cable {
 
 impl Request<'_> {
     /// Changes the site and the rules. The board gets nothing.
-    pub fn in_cluster(&self, context: &mut Context<'_>) -> Result<(), Error> {
-        let mut registry = Registry::lock(self.access)?;
+    pub fn in_cluster(&self, context: &mut Context<'_>, registry: &mut Registry) -> Result<(), Error> {
         let mut board = registry.board(&self.name)?;
         let before = board.record.clone();
         registry.plan_rights(&mut board, &self.edit)?;
@@ -78,65 +82,25 @@ impl Request<'_> {
         if let Err(cause) = written {
             return Err(registry.revert(&[change], cause));
         }
-        self.commit(context, &mut registry, &mut change)?;
-        context.say(&format!(
-            "Wrote the settings of {} to {path}, for `device flash` or `device configure`. Its record has them already",
-            self.name
-        ));
+        self.commit(context, &mut registry, &mut change, Delivery::Written)?;
+        context
+            .say(&format!("Wrote the settings of {} to {path}, for `device flash` or `device configure`", self.name));
+        output::name_pending(context, &change.board.record);
         Ok(())
     }
 
-    /// Sends the image to the running board, which keeps it only if it is healthy with it.
-    pub fn over_the_air(&self, context: &mut Context<'_>, options: Options) -> Outcome {
-        let mut registry = Registry::lock(self.access)?;
-        let mut change = self.plan(context, &mut registry, &self.edit)?;
-        let name = change.planned.name.clone();
-        registry.check_air(&change.before)?;
-        self.check_mode(&registry, &change.planned)?;
-        let mut parcel = Outgoing::new("the new image", change.image.clone(), None)?;
-        if let (Some(old), Some(new)) = (change.before.current_settings(), change.planned.current_settings()) {
-            if old.update_keys == new.update_keys && options.refuses_keys_of(&change.image) {
-                return Err(Error::OtherUpdateKey(name).into());
-            }
-            if old.wifi == new.wifi && self.edit.wifi_password.is_some() {
-                context.say(&format!(
-                    "If the router still has the old password: wait until {name} leaves its list of clients, which \
-                     usually takes seconds. Then change the password there at once, while this command waits"
-                ));
-            }
-        }
-        if let Err(cause) = registry.begin(&mut change) {
-            return Err(registry.revert(&[change], cause).into());
-        }
-        parcel.add_tokens(&change.board.tokens);
-        let parcels = BTreeMap::from([(name.clone(), parcel)]);
-        let sent = registry.during(&mut change, || configure::send(context, &self.access.client, parcels, options))?;
-        match sent.fates[&name] {
-            Fate::Kept => {
-                change.board.confirm(&change.secret);
-                self.commit(context, &mut registry, &mut change)?;
-                output::update_own_image(self.access, &name, &change.image)?;
-            }
-            Fate::MayKeep => context.complain(&format!(
-                "Warning: it is unknown whether {name} has kept the new settings. Repeat the command"
-            )),
-            // The board may be on trial with the new token.
-            Fate::Tried if self.intent == Intent::Rotate => {
-                context.complain(&format!("Warning: both tokens of {name} hold until this command succeeds"))
-            }
-            Fate::Tried | Fate::NotSent => {
-                let cause = format!("{name} keeps its old settings, and so does its record");
-                context.complain(&registry.revert(&[change], cause.into()).to_string());
-            }
-        }
-        sent.outcome
-    }
-
     /// Finds the board on its cable, and asks for what is missing. `record` is the present one.
-    pub fn connect(&mut self, context: &mut Context<'_>, record: &Record, cable: &Cable) -> Result<Hardware, Error> {
+    pub fn connect(
+        &mut self,
+        context: &mut Context<'_>,
+        nodes: &Nodes,
+        record: &Record,
+        cable: &Cable,
+    ) -> Result<Hardware, Error> {
         let is_known = self.intent != Intent::Add;
-        let known = if is_known { record.hardware.clone().or_else(|| self.emulator().kind()) } else { None };
-        let model = Model::choose(context, cable.kind.or(known))?;
+        let known =
+            record.hardware.clone().or_else(|| self.emulator().kind()).or_else(|| reported_kind(nodes, &record.name));
+        let model = Model::choose(context, cable.kind.or(known.filter(|_| is_known)))?;
         let Edit { wifi, wifi_password, fields, image, .. } = &mut self.edit;
         let names_wifi = wifi.is_some() || wifi_password.is_some();
         if names_wifi {
@@ -169,7 +133,7 @@ impl Request<'_> {
         record.hardware = if model.is_emulated() { None } else { Some(model.kind.clone()) };
         let name = record.name.clone();
         if !cable.writes_firmware
-            && let Some(metadata) = Metadata::parse(|key| registry.nodes.meta(&name, key))
+            && let Some(metadata) = registry.nodes.update_metadata(&name)
             && let Err(why) = configure::check_format(&metadata, &change.image)
         {
             // The cable is the last resort, so the board's last report must not block it.
@@ -209,7 +173,7 @@ impl Request<'_> {
         if let Err(cause) = written {
             return Err(registry.revert(&[change], cause));
         }
-        let flashed = registry.during(&mut change, || {
+        let flashed = registry.during(&[&name], || {
             hardware.flash(context, &path, cable.writes_firmware, interrupt)?;
             // New hardware can only join after the commit has freed the node.
             if self.intent.is_replacement() {
@@ -217,6 +181,7 @@ impl Request<'_> {
             }
             Ok(Some(start(context)))
         })?;
+        registry.resume(&mut change)?;
         if flashed.is_err() {
             joining::forget_restart(&self.access.client, &name);
         }
@@ -235,14 +200,28 @@ impl Request<'_> {
             }
             Ok(joined) => joined,
         };
-        if matches!(joined, Some(Ok(_))) {
-            change.board.confirm(&change.secret);
+        let delivery = if matches!(joined, Some(Ok(_))) { Delivery::Confirmed } else { Delivery::Flashed };
+        self.commit(context, &mut registry, &mut change, delivery)?;
+        let settings = change.planned.settings.unwrap_or_default();
+        if let Some(member) = registry.nodes.member(&name).filter(|_| settings.remote && is_same_board) {
+            nodes::prune_converted(context, &self.access.client, member);
         }
-        self.commit(context, &mut registry, &mut change)?;
         drop(registry);
-        let report =
-            joined.unwrap_or_else(|| start(context)).map_err(|why| format!("{why}\nThe change to {name} stays."))?;
+        let report = joined.unwrap_or_else(|| start(context)).map_err(|why| {
+            let mut text = format!("{why}\nThe change to {name} stays.");
+            if !change.board.record.pending_names().is_empty() {
+                text += " Its new settings are pending until it joins. A later change starts from the former ones.";
+            }
+            text
+        })?;
         context.say(&report);
+        if self.intent == Intent::Add
+            && !model.is_emulated()
+            && settings.update_keys.is_empty()
+            && !self.edit.names_keys()
+        {
+            context.hint("this board has no update key, so each change needs the cable. `device key` creates one");
+        }
         Ok(())
     }
 
@@ -270,17 +249,6 @@ impl Request<'_> {
         Ok(edit)
     }
 
-    /// Refuses to convert a board that the user has not asked to convert. `device provision` may have changed the record
-    /// for an image that was never sent.
-    fn check_mode(&self, registry: &Registry, record: &Record) -> Result<(), Error> {
-        let Some(metadata) = Metadata::parse(|key| registry.nodes.meta(&record.name, key)) else { return Ok(()) };
-        let is_remote = metadata.protection == Some(Protection::Remote);
-        if self.edit.mode().is_none() && record.settings.as_ref().is_some_and(|settings| settings.remote != is_remote) {
-            return Err(Error::OtherMode(record.name.clone()));
-        }
-        Ok(())
-    }
-
     fn plan(&self, context: &mut Context<'_>, registry: &mut Registry, edit: &Edit) -> Result<Change, Error> {
         let board = registry.board(&self.name)?;
         let change = registry.plan(context, &self.name, board, self.intent, edit)?;
@@ -288,8 +256,14 @@ impl Request<'_> {
         Ok(change)
     }
 
-    fn commit(&self, context: &mut Context<'_>, registry: &mut Registry, change: &mut Change) -> Result<(), Error> {
-        registry.commit(context, change)?;
+    fn commit(
+        &self,
+        context: &mut Context<'_>,
+        registry: &mut Registry,
+        change: &mut Change,
+        delivery: Delivery,
+    ) -> Result<(), Error> {
+        registry.commit(context, change, delivery)?;
         if self.intent == Intent::Add || self.edit.names_rights() {
             registry.report_site(context, &change.before, &change.board.record, &self.edit.site);
         }
@@ -303,4 +277,11 @@ impl Request<'_> {
     fn directory(&self) -> &Path {
         self.access.directory.as_deref().expect("these commands require a directory")
     }
+}
+
+/// Returns the kind of a board that runs our firmware with OTA updates. Other firmware may report any name.
+fn reported_kind(nodes: &Nodes, name: &str) -> Option<Kind> {
+    let board = nodes.update_metadata(name).and(nodes.meta(name, BOARD))?;
+    let is_ours = flash::BOARDS.iter().any(|(known, tool)| *known == board && !matches!(tool, flash::Tool::Qemu(_)));
+    is_ours.then(|| Kind { board: Some(board.to_owned()), ..Kind::default() })
 }

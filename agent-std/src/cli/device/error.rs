@@ -6,7 +6,9 @@ use std::{
 };
 
 use agent_base::text::io_error_text;
+use agent_embedded::update::KeyId;
 
+use super::ota::key::PublicKey;
 use crate::cli::{
     client::ClientError,
     context::{Failure, Outcome},
@@ -70,8 +72,8 @@ pub enum Error {
     #[error("{name} cannot have the site {site}, because {why}")]
     SiteUnsupported { name: String, site: String, why: String },
     #[error(
-        "{0} takes no settings over the air: that needs an ESP32 or a Pico, and an -update-key in its settings. \
-         Connect it, and use -cable of `device set` or `device rotate`. An emulated board needs no flag"
+        "{0} takes no settings over the air: that needs an ESP32 or a Pico, and an update key in its settings. \
+         Connect it, and use -cable of `device set` or `device rotate`. `device set -cable -update-key=cluster` gives it a key"
     )]
     CableOnly(String),
     #[error(
@@ -81,6 +83,34 @@ pub enum Error {
     Sleeps(String),
     #[error("-key is not a private key of {0}. `device show {0}` lists the public halves of its update keys")]
     OtherUpdateKey(String),
+    #[error(
+        "The cluster's signing key is not a key of {0}. Pass its private key with -key, or connect it, and use -cable"
+    )]
+    NotTheClustersKey(String),
+    #[error(
+        "The cluster directory has no signing key. Pass the boards' private key with -key. `device key` creates one for the \
+         cluster, which a board without it needs by cable"
+    )]
+    NoSigningKey,
+    #[error("The cluster's signing key is kept elsewhere: pass its file with -key")]
+    KeyIsElsewhere,
+    #[error("Pass the private signing key with -key, or the cluster directory that has it with -cluster")]
+    NoKeyDirectory,
+    #[error(
+        "A release has replaced the cluster's signing key by {next}. Pass that, or its file, to `device key -use`. Or choose \
+         the key of this board with -update-key"
+    )]
+    RetiredSigningKey { next: PublicKey },
+    #[error(
+        "{name} has missed the release that replaced its update key. Pass -update-key={next} for the new key, or \
+         -update-key={own} for the old one. Repeat the flag for an emergency key"
+    )]
+    MissedRotation { name: String, own: PublicKey, next: PublicKey },
+    #[error(
+        "{name} reports an update key that begins with {id}, and its record has another one. Name its keys with -update-key \
+         of `device set` or `device replace`: `device key -out=FILE` prints the public key of a file"
+    )]
+    UnknownUpdateKey { name: String, id: KeyId },
     #[error("The token of {0} was given other policies by hand: add the rule to one of those")]
     OtherPolicies(String),
     #[error(
@@ -107,6 +137,14 @@ pub enum Error {
          run `device restore -force {path}`. Otherwise, delete the image"
     )]
     DoubtfulImage { name: String, path: String, why: &'static str },
+    #[error(
+        "The token in {path} was deleted, or is of another cluster, so {name} would be locked out with it. Make a new image, or \
+         use `device set`"
+    )]
+    RevokedImage { name: String, path: String },
+    /// The text is the path.
+    #[error("{0} is older than the board's record, or was rolled back. Make a new image, or use `device set`")]
+    OutdatedImage(String),
     #[error("{path} would be overwritten, but is not {expected}: choose another file")]
     OtherFile { path: String, expected: &'static str },
     #[error("\"-\" is not a file to write to: name one, such as /dev/stdout")]

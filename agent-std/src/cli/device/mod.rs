@@ -12,6 +12,7 @@ mod delivery;
 pub(super) mod error;
 pub(super) mod image;
 pub(super) mod inspect;
+mod names;
 pub(super) mod ota;
 mod output_file;
 pub(super) mod record;

@@ -30,6 +30,7 @@ use super::{
     backup::{Backup, Need},
     cluster::{self, folder},
     context::{Context, Outcome},
+    device::cluster::signing_key,
     flags,
     own_server::{
         address, control, first_token,
@@ -261,6 +262,8 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
         }
     }
     if !master.join("agent.hcl").exists() {
+        // A cluster that exists only gets one from `device key`, because its user may keep all keys elsewhere.
+        signing_key::create(&server.home.cluster()).map_err(|error| error.to_string())?;
         let machine = folder::Machine { name: NAME.to_owned(), address: server.record.address, is_server: true };
         let config_dir = server.config_dir().display().to_string();
         let data_dir = server.data_dir().display().to_string();

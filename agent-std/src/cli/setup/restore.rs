@@ -181,7 +181,7 @@ impl Backup {
             )),
         }
         context.say(
-            "- other programs, and your files in other directories, such as scripts of checks and keys for OTA updates",
+            "- other programs, and your files in other directories, such as scripts of checks and separate signing keys",
         );
         context.say(&format!("Emulated boards start with `{} device start NAME`.\n", context.product.command()));
     }

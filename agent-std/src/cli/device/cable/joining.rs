@@ -105,6 +105,8 @@ pub(crate) struct Waiter<'a> {
     old_start: Option<String>,
     /// The last start that the catalog has, also if the board is off.
     last_start: String,
+    /// Whether the board is expected to register another start than that.
+    must_restart: bool,
 }
 
 impl<'a> Waiter<'a> {
@@ -116,7 +118,7 @@ impl<'a> Waiter<'a> {
         let before = Seen::read(client, name).map_err(|error| format!("Error reading the catalog: {error}"))?;
         let last_start = before.meta(START_KEY).to_owned();
         let old_start = Some(last_start.clone()).filter(|start| !start.is_empty() && before.has_joined());
-        Ok(Waiter { client, name, timeout, interrupt, old_start, last_start })
+        Ok(Waiter { client, name, timeout, interrupt, old_start, must_restart: !last_start.is_empty(), last_start })
     }
 
     /// Tells the servers that the next start is planned, because the board cannot know that. Without the right to that key, the
@@ -133,6 +135,7 @@ impl<'a> Waiter<'a> {
     /// For a board that does not restart, or that has a new node.
     pub fn accept_present_start(&mut self) {
         self.old_start = None;
+        self.must_restart = false;
     }
 
     /// Returns the text for the user. `advice` is for a board of which nothing is heard.
@@ -160,7 +163,9 @@ impl<'a> Waiter<'a> {
             }
             match &seen {
                 Ok(seen) if seen.has_joined() && self.old_start.as_deref() != Some(seen.meta(START_KEY)) => {
-                    let is_settled = !seen.services().is_empty() && seen.problems().is_empty();
+                    // A board that was off is alive by gossip before it has registered again.
+                    let is_stale = self.must_restart && seen.meta(START_KEY) == self.last_start;
+                    let is_settled = !is_stale && !seen.services().is_empty() && seen.problems().is_empty();
                     if is_settled || joined_at.get_or_insert_with(Instant::now).elapsed() >= SETTLE_TIMEOUT {
                         return Ok(self.report(seen));
                     }

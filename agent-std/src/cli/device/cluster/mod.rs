@@ -6,3 +6,4 @@ pub(crate) mod cluster_settings;
 pub(crate) mod nodes;
 pub(crate) mod policy;
 pub(crate) mod remote;
+pub(crate) mod signing_key;

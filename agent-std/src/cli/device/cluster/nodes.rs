@@ -7,7 +7,10 @@ use agent_base::{
     url::escape_path,
 };
 use agent_devices::KEYS;
-use agent_embedded::report::BOARD;
+use agent_embedded::{
+    report::BOARD,
+    update::{KeyId, Metadata},
+};
 use agent_health::{
     Awaited, NodeKind,
     registration::UNREGISTERED,
@@ -18,6 +21,7 @@ use serde_json::{Value, json};
 
 use crate::cli::{
     client::{Client, ClientError, text},
+    context::Context,
     member::Member,
 };
 
@@ -89,6 +93,16 @@ impl Nodes {
     /// Returns a value of the node metadata in the catalog.
     pub fn meta(&self, name: &str, key: &str) -> Option<&str> {
         self.node(name)?["Meta"][key].as_str()
+    }
+
+    /// Returns what a board says about its OTA updates.
+    pub fn update_metadata(&self, name: &str) -> Option<Metadata> {
+        update_metadata(self.node(name)?)
+    }
+
+    /// Whether any board reports this everyday key.
+    pub fn has_everyday_key(&self, key: Option<KeyId>) -> bool {
+        self.catalog.iter().filter_map(update_metadata).any(|metadata| metadata.everyday_key == key)
     }
 
     /// Whether a member with this name runs.
@@ -198,13 +212,18 @@ impl Nodes {
         }
     }
 
-    fn member(&self, name: &str) -> Option<&Member> {
+    /// Returns the member with this name.
+    pub fn member(&self, name: &str) -> Option<&Member> {
         self.members.iter().find(|member| member.name.eq_ignore_ascii_case(name))
     }
 
     fn node(&self, name: &str) -> Option<&Value> {
         self.catalog.iter().find(|node| text(node, "Node").eq_ignore_ascii_case(name))
     }
+}
+
+fn update_metadata(node: &Value) -> Option<Metadata> {
+    Metadata::parse(|key| node["Meta"][key].as_str())
 }
 
 /// Returns the kind of a node. It reads only the check `serfHealth`, because all checks of a stolen board may be too large
@@ -252,6 +271,13 @@ fn take(client: &Client, step: &Step) -> Result<(), ClientError> {
 /// The request has failed.
 pub fn prune(client: &Client, member: &Member) -> Result<(), ClientError> {
     take(client, &Step::prune(&member.name))
+}
+
+/// Removes the member that a remote board was before its conversion. Gossip would list it as failed for days.
+pub fn prune_converted(context: &mut Context<'_>, client: &Client, member: &Member) {
+    if let Err(error) = prune(client, member) {
+        context.complain(&format!("Warning: {} stays in `members` until `force-leave -prune`: {error}", member.name));
+    }
 }
 
 #[cfg(test)]

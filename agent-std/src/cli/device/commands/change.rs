@@ -1,19 +1,31 @@
-//! `device set`, `device replace` and `device rotate`: change a board that has a record.
+//! `device set`, `device replace` and `device rotate`: change boards that have records.
+
+use std::collections::BTreeMap;
 
 use agent_rollout::Goal;
 use clap::{Arg, ArgMatches, Command};
 
-use super::options;
+use super::{
+    options,
+    selection::{self, Selection},
+};
 use crate::cli::{
     CommandKind, Spec,
     client::Client,
-    context::{Context, Failure, Outcome, single},
+    context::{Context, Outcome, single},
     device::{
-        delivery::Request,
-        error::Error,
+        cable::emulated::Emulator,
+        cluster::signing_key::SigningKey,
+        delivery::{
+            Cable, Request,
+            air::{self, Air},
+        },
+        error::{self, Error},
+        image::site::Wanted,
+        names,
         ota::{configure::Options, key, stages},
         output_file,
-        record::{State, access::Access, change::Intent, edit::Edit, registry::Registry},
+        record::{access::Access, change::Intent, edit::Edit, registry::Registry},
         sleeping,
     },
     flags,
@@ -22,26 +34,31 @@ use crate::cli::{
 
 pub(crate) const SET: Spec = Spec {
     path: "device set",
-    synopsis: "Changes a setting of a board, by cable or over the air",
-    usage: "[options] NAME",
-    about: "Changes what the flags name, and keeps all other settings. The board gets them over the air with -key, or on \
-            USB with -cable. An emulated board needs neither, and nor do -site, -no-site, -service and -watch-key.\n\n\
-            Over the air, the board restarts with the new settings, and rolls back unless it is healthy with them within \
-            ten minutes. So for a new Wi-Fi password, start this command while the old one still works. When the board \
-            leaves the router's list of clients, change the password there at once. For several boards, open a second \
-            network, and move each with -wifi. If the old password is gone, you need the cable.\n\n\
-            The board also gets the servers' current addresses and gossip keys, even if you name no setting.\n\n\
-            $ {cmd} device set pump -wifi-password-file=- -key=release.key\n\
+    synopsis: "Changes a setting of boards, over the air or by cable",
+    usage: "[options] NAME... | -site=NAME | -where=KEY=VALUE | -all",
+    about: "Changes what the flags name, and keeps all other settings. A board gets them over the air, or on USB with -cable. An \
+            emulated board restarts with them. -site, -no-site, -service and -watch-key only concern the servers.\n\n\
+            Without names, -site selects the boards of a site. Beside names, it moves them there.\n\n\
+            Over the air, a board restarts with the new settings, and rolls back unless it is healthy with them within ten \
+            minutes. Several boards go in groups, as in `{cmd} device update`. If you repeat the command, it skips those \
+            that are done.\n\n\
+            For a new Wi-Fi password, start this command while the old one still works. All boards get it at once. When they \
+            leave the router's list of clients, change the password there. If the old password is gone, you need the cable.\n\n\
+            A board also gets the servers' current addresses and gossip keys, even if you name no setting.\n\n\
+            $ {cmd} device set -site=acme -wifi-password-file=-\n\
             $ {cmd} device set oven -node-meta=room:attic -cable\n\
-            $ {cmd} device set pump -site=acme",
+            $ {cmd} device set pump fan -site=acme",
     kind: CommandKind::Leaf {
         flags: |command| {
-            common(command).args(routes()).args(options::settings()).args([
-                unset(),
-                flags::advanced(flags::switch("replace-key", "Send settings that no longer have the key of -key.")),
-            ])
+            let replace_key =
+                flags::switch("replace-key", "Send settings that no longer have the key that signs them.");
+            let command = common(command).args(selection::flags()).args(routes()).args(options::settings());
+            let command = command.mut_arg("site", |flag| {
+                flag.help("Without names: select the boards of this site. With names: bind them to it, and hide other sites from them.")
+            });
+            command.args([unset(), flags::advanced(replace_key)])
         },
-        run: |context, matches| run(context, matches, Intent::Set),
+        run: |context, matches| run(context, matches, Selection::read(matches, true)?, Intent::Set),
     },
     ours: true,
 };
@@ -59,36 +76,57 @@ pub(crate) const REPLACE: Spec = Spec {
             let force = flags::switch("force", "Also lock out a board that still runs.");
             common(command).args(options::settings()).args([unset(), force])
         },
-        run: |context, matches| run(context, matches, options::replacement(matches)),
+        run: |context, matches| {
+            let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
+            run(context, matches, Selection::Names(vec![name]), options::replacement(matches))
+        },
     },
     ours: true,
 };
 
 pub(crate) const ROTATE: Spec = Spec {
     path: "device rotate",
-    synopsis: "Gives a board a new token, or a sleeping device a new key",
-    usage: "[options] NAME",
-    about: "Gives the board a new token, over the air with -key, or on USB with -cable. An emulated board needs neither. \
-            Both tokens hold until the board runs with the new one, so you can repeat an interrupted command.\n\n\
+    synopsis: "Gives boards new tokens, or a sleeping device a new key",
+    usage: "[options] NAME... | -site=NAME | -where=KEY=VALUE | -all",
+    about: "Gives each board a new token: over the air, in groups as in `{cmd} device update`, or on USB with -cable. Both tokens \
+            hold until the board runs with the new one, so you can repeat an interrupted command.\n\n\
             Whoever uses the old token meanwhile can read the new one. If the board was stolen, use `{cmd} device \
             remove`.\n\n\
             A sleeping device gets a new key, which goes to the file of -out. Its old key stops working within a second.\n\n\
-            $ {cmd} device rotate pump -key=release.key\n\
+            $ {cmd} device rotate pump\n\
+            $ {cmd} device rotate -site=acme\n\
             $ {cmd} device rotate kitchen -out=kitchen.key",
     kind: CommandKind::Leaf {
-        flags: |command| common(command).args(routes()),
-        run: |context, matches| run(context, matches, Intent::Rotate),
+        flags: |command| {
+            common(command)
+                .args(selection::flags())
+                .args(selection::more_flags())
+                .args(routes())
+                .arg(options::pending())
+        },
+        run: |context, matches| run(context, matches, Selection::read(matches, false)?, Intent::Rotate),
     },
     ours: true,
 };
 
-/// How the settings reach the board.
-enum Route {
-    File(String),
-    Air(Box<Options>),
+const ONLY_FOR_CABLE: &str = "is only for the cable, and for emulated boards";
+
+/// How the settings reach a board.
+#[derive(Clone, Copy, PartialEq)]
+enum Route<'a> {
+    File(&'a str),
     Cable,
-    /// The user has named none.
+    /// Over the air, or into an emulator.
     Default,
+}
+
+/// What a command is to do, to whichever boards.
+struct Job<'a> {
+    matches: &'a ArgMatches,
+    access: &'a Access,
+    intent: Intent,
+    edit: Edit,
+    cable: Cable,
 }
 
 fn common(command: Command) -> Command {
@@ -96,91 +134,221 @@ fn common(command: Command) -> Command {
     options::cluster(command).args([out, options::settings_file()]).args(options::hardware().map(flags::advanced))
 }
 
-fn routes() -> [Arg; 4] {
-    [
-        flags::text("key", "file", "Send the settings over the air, signed with this private key from `device key`."),
-        flags::switch(
-            "cable",
-            "Write the settings to the board on USB, which must be this one. Its firmware stays, unless you pass \
-             -firmware.",
-        ),
-        flags::advanced(flags::text(
-            "watch",
-            "duration",
-            "With -key: how long the board must be healthy. The default is 30s.",
-        )),
-        flags::advanced(flags::list(
-            "ignore",
-            "id",
-            "With -key: a service or check that may be missing or worse than before.",
-        )),
-    ]
+fn routes() -> Vec<Arg> {
+    let key =
+        flags::text("key", "file", "The private key that signs settings over the air. The default is the cluster's.");
+    let cable = flags::switch(
+        "cable",
+        "Write the settings to the board on USB, which must be this one. Its firmware stays, unless you pass -firmware.",
+    );
+    let stages = stages::flags("How long a board must be healthy before it keeps the settings. The default is 30s.");
+    let stages = stages.map(|flag| if flag.get_id() == "dry-run" { flag } else { flags::advanced(flag) });
+    [key, cable].into_iter().chain(stages).collect()
+}
+
+/// Returns the names of the flags that only have an effect over the air.
+fn air_flags() -> Vec<&'static str> {
+    stages::NAMES.into_iter().filter(|name| *name != "dry-run").chain(["key", "replace-key"]).collect()
 }
 
 fn unset() -> Arg {
     flags::list("unset", "setting", "Remove a setting that `device show` lists, such as wifi or node_meta.room.")
 }
 
-fn run(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Outcome {
-    let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
+fn run(context: &mut Context<'_>, matches: &ArgMatches, selection: Selection, intent: Intent) -> Outcome {
     output_file::keep_messages_out(context, flags::value(matches, "out"));
-    let route = route(context, matches)?;
+    let route = route(matches)?;
+    let one = selection.single().filter(|_| !flags::is_given(matches, "dry-run"));
+    if one.is_none() && route != Route::Default {
+        return Err("A file or the cable is for one NAME, and has no -dry-run".into());
+    }
     let mut cable = options::cable(matches)?;
     cable.writes_firmware = intent.is_replacement() || cable.kind.firmware.is_some();
-    let access = match Access::required(context, matches) {
+    let access = match (Access::required(context, matches), one) {
         // Only a sleeping device can do without a cluster directory.
-        Err(no_cluster @ Error::NoCluster { .. }) if intent == Intent::Rotate => {
+        (Err(no_cluster @ Error::NoCluster { .. }), Some(name)) if intent == Intent::Rotate => {
             let client = Client::connect(context, matches)?.with_hints();
-            let why = match sleeping::records::exists(&client, &name) {
-                Ok(true) => return rotate_sleeping_device(context, matches, &client, &name),
+            let why = match sleeping::records::exists(&client, name) {
+                Ok(true) => return rotate_sleeping_device(context, matches, &client, name),
                 Ok(false) => format!("There is no sleeping device {name}"),
                 Err(why) => why,
             };
             return Err(format!("{why}\nA board needs its cluster directory. {no_cluster}").into());
         }
-        access => access?,
+        (access, _) => access?,
+    };
+    let Some(name) = one else {
+        let names = selection.resolve(context, &access, None)?;
+        let mut edit = read_edit(context, matches, intent)?;
+        if selection.is_matching() {
+            edit.site = if edit.site == Wanted::NoSite { Wanted::NoSite } else { Wanted::Unchanged };
+        }
+        return Job { matches, access: &access, intent, edit, cable }.change_all(
+            context,
+            &names,
+            selection.single().is_none(),
+        );
     };
     let mut registry = Registry::read(&access)?;
-    let board = registry.board(&name)?;
+    let board = registry.board(name)?;
     let is_board = board.record.is_admitted() || !board.tokens.is_empty();
-    if intent == Intent::Rotate && !is_board && sleeping::records::exists(&access.client, &name)? {
-        return rotate_sleeping_device(context, matches, &access.client, &name);
+    if intent == Intent::Rotate && !is_board && sleeping::records::exists(&access.client, name)? {
+        return rotate_sleeping_device(context, matches, &access.client, name);
     }
     registry.check(&board, intent)?;
+    let job = Job { matches, access: &access, intent, edit: read_edit(context, matches, intent)?, cable };
+
+    let is_emulated = job.is_emulated(name);
+    let ends_emulator = is_emulated && !matches!(route, Route::File(_));
+    if intent == Intent::Replace && registry.nodes.is_alive(name) && !board.tokens.is_empty() && !ends_emulator {
+        return Err(Error::StillRuns(name.clone()).into());
+    }
+    let has_key = flags::is_given(matches, "key");
+    match route {
+        Route::Default if job.is_only_for_servers() => job.change_rights(context, std::slice::from_ref(name)),
+        Route::File(path) => {
+            job.edit.check_base(&board.record)?;
+            Ok(job.request(name).to_file(context, path)?)
+        }
+        Route::Default if !intent.is_replacement() && (has_key || !is_emulated) => {
+            job.edit.check_base(&board.record)?;
+            registry.check_air(&board.record)?;
+            flags::refuse(matches, &["timeout"], ONLY_FOR_CABLE)?;
+            let options = job.options(context)?;
+            job.air(false).run(context, std::slice::from_ref(name), BTreeMap::new(), options)
+        }
+        Route::Cable | Route::Default => {
+            flags::refuse(matches, &air_flags(), "has no effect on an emulated board")?;
+            Ok(job.by_cable(context, &mut registry, name, None)?)
+        }
+    }
+}
+
+fn read_edit(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Result<Edit, Error> {
     let mut edit = match intent {
-        Intent::Rotate => Edit::default(),
+        Intent::Rotate => Edit { has_pending: flags::is_on(matches, "pending"), ..Edit::default() },
         _ => Edit { unset: flags::values(matches, "unset"), ..options::edit(context, matches)? },
     };
     options::read_settings_file(context, matches, &mut edit)?;
-    let mut request = Request { access: &access, name: name.clone(), intent, edit };
+    Ok(edit)
+}
 
-    let is_only_for_servers = intent == Intent::Set && request.edit.names_rights() && !request.edit.names_settings();
-    let lacks_settings = board.record.state != State::Absent
-        && board.record.current_settings().is_none()
-        && request.edit.image.is_none();
-    let ends_emulator = request.emulator().exists() && !matches!(route, Route::File(_));
-    if intent == Intent::Replace && registry.nodes.is_alive(&name) && !board.tokens.is_empty() && !ends_emulator {
-        return Err(Error::StillRuns(name).into());
-    }
-    match route {
-        Route::Default if is_only_for_servers => request.in_cluster(context)?,
-        _ if lacks_settings => return Err(Error::UnknownSettings(name).into()),
-        Route::File(path) => request.to_file(context, &path)?,
-        Route::Air(options) => request.over_the_air(context, *options)?,
-        // Whichever board is on USB would become this one.
-        Route::Default if !intent.is_replacement() && !request.emulator().exists() => {
-            registry.check_air(&board.record)?;
-            return Err(Failure::Usage(format!(
-                "Say how {name} gets its settings: over the air with -key=FILE, which is the private key from `device key`, or \
-                 on USB with -cable."
-            )));
+impl<'a> Job<'a> {
+    /// Changes boards without a cable. `is_fleet`: the user has not asked for exactly one.
+    fn change_all(&self, context: &mut Context<'_>, names: &[String], is_fleet: bool) -> Outcome {
+        if is_fleet {
+            self.edit.check_shared()?;
         }
-        Route::Cable | Route::Default => {
-            let hardware = request.connect(context, &board.record, &cable)?;
-            request.by_cable(context, &cable, &hardware, &Interrupt::listen()?)?;
+        if self.is_only_for_servers() {
+            return self.change_rights(context, names);
+        }
+        let (emulated, real): (Vec<String>, Vec<String>) =
+            names.iter().cloned().partition(|name| self.is_emulated(name));
+        if real.is_empty() {
+            flags::refuse(self.matches, &air_flags(), "has no effect on emulated boards")?;
+        }
+        if emulated.is_empty() {
+            flags::refuse(self.matches, &["timeout"], ONLY_FOR_CABLE)?;
+        }
+        let options = if real.is_empty() { None } else { Some(self.options(context)?) };
+        let left_out = self.change_emulated(context, &emulated)?;
+        match options {
+            Some(options) => self.air(is_fleet).run(context, &real, left_out, options),
+            None => air::fail_for(left_out),
         }
     }
-    Ok(())
+
+    /// Restarts emulated boards with the change, one after the other. Returns those that have failed, and why.
+    fn change_emulated(&self, context: &mut Context<'_>, names: &[String]) -> Result<BTreeMap<String, String>, Error> {
+        let mut failed = BTreeMap::new();
+        if names.is_empty() {
+            return Ok(failed);
+        }
+        if flags::is_given(self.matches, "dry-run") {
+            context
+                .say(&format!("Dry run: these emulated boards would restart with the change: {}", names::some(names)));
+            return Ok(failed);
+        }
+        let (mut registry, interrupt) = (Registry::read(self.access)?, Interrupt::listen()?);
+        for name in names {
+            if let Err(error) = self.by_cable(context, &mut registry, name, Some(&interrupt)) {
+                if interrupt.has_come() {
+                    return Err(error);
+                }
+                failed.insert(name.clone(), error.to_string());
+            }
+        }
+        interrupt.check()?;
+        Ok(failed)
+    }
+
+    fn change_rights(&self, context: &mut Context<'_>, names: &[String]) -> Outcome {
+        flags::refuse(self.matches, &air_flags(), "has no effect, because no board needs new settings for this")?;
+        if flags::is_given(self.matches, "dry-run") {
+            context.say(&format!("Dry run: {} would get other rights, and no settings", names::count(names.len())));
+            return Ok(());
+        }
+        let mut registry = Registry::lock(self.access)?;
+        error::all(names.iter().map(|name| self.request(name).in_cluster(context, &mut registry)))
+    }
+
+    /// Without an `interrupt`, it only listens for Ctrl-C after its questions.
+    fn by_cable(
+        &self,
+        context: &mut Context<'_>,
+        registry: &mut Registry,
+        name: &str,
+        interrupt: Option<&Interrupt>,
+    ) -> Result<(), Error> {
+        let board = registry.board(name)?;
+        self.edit.check_base(&board.record)?;
+        let mut request = self.request(name);
+        let hardware = request.connect(context, &registry.nodes, &board.record, &self.cable)?;
+        match interrupt {
+            Some(interrupt) => request.by_cable(context, &self.cable, &hardware, interrupt),
+            None => request.by_cable(context, &self.cable, &hardware, &Interrupt::listen()?),
+        }
+    }
+
+    fn options(&self, context: &mut Context<'_>) -> Result<Options, Error> {
+        let matches = self.matches;
+        Ok(Options {
+            key: match flags::value(matches, "key") {
+                Some(path) => key::read(path, &mut options::files(context, matches))?,
+                None => SigningKey::private_of(self.access.directory.as_deref())?,
+            },
+            plan: stages::plan(matches, Goal::Settings, "30s")?,
+            replaces_key: flags::is_given(matches, "replace-key"),
+            gossip: None,
+            allows_insecure: false,
+            is_dry: flags::is_given(matches, "dry-run"),
+        })
+    }
+
+    fn air(&self, is_fleet: bool) -> Air<'a> {
+        Air {
+            access: self.access,
+            intent: self.intent,
+            edit: self.edit.clone(),
+            is_fleet,
+            has_cluster_key: flags::value(self.matches, "key").is_none(),
+            has_groups: ["canary", "most", "pause", "tolerate"].iter().any(|flag| flags::is_given(self.matches, flag)),
+        }
+    }
+
+    fn request(&self, name: &str) -> Request<'a> {
+        Request { access: self.access, name: name.to_owned(), intent: self.intent, edit: self.edit.clone() }
+    }
+
+    /// With `-key`, the boards get their settings too, as the user asks.
+    fn is_only_for_servers(&self) -> bool {
+        let is_only_about_rights = self.edit.names_rights() && !self.edit.names_settings();
+        self.intent == Intent::Set && is_only_about_rights && !flags::is_given(self.matches, "key")
+    }
+
+    fn is_emulated(&self, name: &str) -> bool {
+        self.access.directory.as_deref().is_some_and(|directory| Emulator::new(directory, name).exists())
+    }
 }
 
 fn rotate_sleeping_device(context: &mut Context<'_>, matches: &ArgMatches, client: &Client, name: &str) -> Outcome {
@@ -191,32 +359,18 @@ fn rotate_sleeping_device(context: &mut Context<'_>, matches: &ArgMatches, clien
     }
 }
 
-fn route(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Route, Error> {
+fn route(matches: &ArgMatches) -> Result<Route<'_>, Error> {
     let hardware = options::hardware();
     let of_cable = [options::names(&hardware), vec!["cable"]].concat();
-    flags::excludes(matches, "out", &["key"])?;
-    for flag in ["key", "out"] {
-        flags::excludes(matches, flag, &of_cable)?;
-    }
-    for flag in ["watch", "ignore", "replace-key"] {
-        flags::needs(matches, flag, "key")?;
-    }
-    if let Some(path) = flags::optional(matches, "key") {
-        let key = key::read(path, &mut options::files(context, matches))?;
-        let plan = stages::plan(matches, Goal::Settings, "30s")?;
-        let replaces_key = flags::is_given(matches, "replace-key");
-        return Ok(Route::Air(Box::new(Options {
-            key,
-            plan,
-            replaces_key,
-            gossip: None,
-            allows_insecure: false,
-            is_dry: false,
-        })));
+    flags::excludes(matches, "out", &of_cable)?;
+    flags::excludes(matches, "key", &of_cable)?;
+    let by_cable = of_cable.into_iter().find(|flag| *flag != "timeout" && flags::is_given(matches, flag));
+    for flag in by_cable.into_iter().chain(["out"]) {
+        flags::excludes(matches, flag, &air_flags())?;
     }
     Ok(match flags::value(matches, "out") {
-        Some(path) => Route::File(path.to_owned()),
-        None if of_cable.iter().any(|flag| *flag != "timeout" && flags::is_given(matches, flag)) => Route::Cable,
+        Some(path) => Route::File(path),
+        None if by_cable.is_some() => Route::Cable,
         None => Route::Default,
     })
 }

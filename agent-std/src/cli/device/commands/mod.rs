@@ -6,6 +6,8 @@ mod options;
 pub(crate) mod power;
 pub(crate) mod provision;
 pub(crate) mod remove;
+pub(crate) mod restart;
 pub(crate) mod restore;
+mod selection;
 pub(crate) mod setup;
 pub(crate) mod show;

@@ -32,7 +32,7 @@ pub fn cluster_flag() -> Arg {
 }
 
 /// The flags of [`edit`].
-pub fn settings() -> [Arg; 10] {
+pub fn settings() -> [Arg; 11] {
     [
         flags::text("wifi", "name", "The Wi-Fi network."),
         flags::text("wifi-password-file", "file", "File with its password. With \"-\", you type it, or pipe it in."),
@@ -51,8 +51,9 @@ pub fn settings() -> [Arg; 10] {
             "Node metadata, such as room:attic. Its other keys stay if there is room. A board has up to 4 keys, with 80 bytes in all.",
         ),
         flags::list("update-key", "key", {
-            "The public key from `device key`. Without one, a board takes neither updates nor settings over the air. It \
-             replaces the former keys. Give the flag twice for an emergency key."
+            "A public key from `device key`, or \"cluster\" for the cluster's, which a new board gets by default. With \"none\", \
+             a board takes neither updates nor settings over the air. It replaces the former keys. Give the flag twice for an \
+             emergency key."
         }),
         flags::text(
             "site",
@@ -65,7 +66,12 @@ pub fn settings() -> [Arg; 10] {
              as in Lictor's own firmware."
         }),
         flags::list("watch-key", "key", "Allow a key that your firmware watches. May be given several times."),
+        pending(),
     ]
+}
+
+pub fn pending() -> Arg {
+    flags::advanced(flags::switch("pending", "Include the settings that `device show` lists as pending."))
 }
 
 /// The flag of [`read_settings_file`].
@@ -109,6 +115,7 @@ pub fn edit(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Edit, Err
     let text = |name| flags::value(matches, name).map(str::to_owned);
     let node_meta: Result<_, _> = flags::values(matches, "node-meta").iter().map(|it| node_meta::flag(it)).collect();
     let mut edit = Edit {
+        has_pending: flags::is_on(matches, "pending"),
         remote: matches.get_one("remote").copied(),
         heartbeat: text("heartbeat"),
         wifi: text("wifi"),
@@ -120,10 +127,27 @@ pub fn edit(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Edit, Err
     };
     edit.wifi_password = match flags::value(matches, "wifi-password-file") {
         Some("-") if context.terminal.can_ask => Some(ask::secret(context, "Wi-Fi password (hidden)")?),
-        path @ Some(_) => Some(Files::new(context.input).password(path)?),
+        Some(path) => Some(read_password(context, path)?),
         None => None,
     };
+    if edit.wifi_password.as_ref().is_some_and(|password| password.trim() != password) {
+        context.complain("Warning: the Wi-Fi password begins or ends with a blank, which counts as a part of it");
+    }
     Ok(edit)
+}
+
+/// Reads the line with a Wi-Fi password. An editor may have left blank lines around it.
+fn read_password(context: &mut Context<'_>, path: &str) -> Result<String, Error> {
+    let text = Files::new(context.input).password(Some(path))?;
+    let mut lines = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
+    match (lines.next(), lines.next()) {
+        (Some(line), None) => Ok(line.to_owned()),
+        (None, _) if text.is_empty() => Ok(text),
+        (None, _) => Err(Error::invalid(path, "it has only blanks. For an open network, it must be empty")),
+        (Some(_), Some(_)) => {
+            Err(Error::invalid(path, "it has several lines, and should have only the Wi-Fi password"))
+        }
+    }
 }
 
 /// Returns the reader for the files of a command, after [`edit`] may have used up the standard input.

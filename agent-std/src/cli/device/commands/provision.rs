@@ -1,5 +1,6 @@
 //! `device provision`: makes the image of a board, or of each board of a table, for a file or a serial port.
 
+mod records;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -7,7 +8,6 @@ mod tests;
 use agent_base::os::serial_ports;
 use agent_embedded::provision::Settings;
 use clap::{ArgMatches, Command};
-use serde_json::json;
 
 use self::rows::{Row, SecretFiles, Source};
 use super::options;
@@ -16,22 +16,10 @@ use crate::cli::{
     context::{Context, Outcome, single},
     device::{
         cable::port,
-        cluster::remote,
-        error::{self, Error},
-        image::{
-            dialog,
-            settings::{self, Input},
-        },
+        error::Error,
+        image::{dialog, settings},
         output_file,
-        record::{
-            Record, State,
-            access::Access,
-            change::{Change, Intent},
-            edit::Edit,
-            output,
-            registry::{Registry, Standing},
-            take_over::{Additions, Image},
-        },
+        record::{access::Access, edit::Edit, output, registry::Registry},
     },
     flags,
     own_server::server::Server,
@@ -62,10 +50,11 @@ pub(crate) const SPEC: Spec = Spec {
             seeds, the key and the Wi-Fi network. Without -out and -port, it searches the serial ports for the \
             board.\n\n\
             -each takes many boards from a table, as a spreadsheet saves it (CSV). The first line has the column \
-            names: name, and optionally address, gateway, dns, node_id, datacenter, advertise, seeds, site, wifi, \
-            wifi_password, token, key (of a sleeping device), and meta.KEY for node metadata, such as meta.room. \
+            names: name, and optionally address, gateway, dns, node_id, datacenter, advertise, seeds, site, remote \
+            (yes or no), heartbeat, wifi, wifi_password, token, key (of a sleeping device), and meta.KEY for node metadata, such as meta.room. \
             FILE then has what all boards have in common, and \
-            may be left out. -out is a directory, and gets an image for each board.\n\n\
+            may be left out. -out is a directory, and gets an image for each new board. Boards that \
+            exist or were removed are skipped.\n\n\
             A sleeping device gets its name and its own key (-key-file) instead of seeds and gossip keys.\n\n\
             $ {cmd} device provision -remote -out=pump.img pump\n\
             $ {cmd} device provision -cluster=cluster -each=boards.csv -out=boards\n\
@@ -137,9 +126,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     };
     let rows = source.read(context, edit, &secrets)?;
     let has_own_cluster = !matches.contains_id("cluster") && Server::of_user(context).is_some();
-    if wants_cluster || has_own_cluster && !rows.iter().any(Row::stands_alone) {
+    if wants_cluster || has_own_cluster && !rows::stand_alone(&rows) {
         let mut registry = Registry::lock(&Access::required(context, matches)?)?;
-        return with_records(context, &mut registry, rows, intent, &target);
+        return records::provision(context, &mut registry, rows, intent, &target);
     }
     Ok(without_records(context, &rows, &target)?)
 }
@@ -149,7 +138,7 @@ fn wants_cluster(matches: &ArgMatches, has_name: bool) -> Result<bool, Error> {
     let http = flags::http(Command::new("http"));
     let http = http.get_arguments().map(|flag| flag.get_id().as_str()).filter(|flag| *flag != "token-file");
     let mut of_cluster =
-        http.chain(["service", "watch-key", "replace", "keep-token", "rotate", "force", "site", "no-site"]);
+        http.chain(["service", "watch-key", "replace", "keep-token", "rotate", "force", "site", "no-site", "pending"]);
     let of_cluster = of_cluster.find(|flag| matches.contains_id(flag));
     let of_others = ["encrypt-file", "key-file"].into_iter().find(|flag| matches.contains_id(flag));
     match (flags::value(matches, "cluster"), of_others) {
@@ -189,127 +178,6 @@ fn without_records(context: &mut Context<'_>, rows: &[Row], target: &Target) -> 
     // Nothing is written before all boards are right.
     let images = rows.iter().map(|row| row.image(context)).collect::<Result<Vec<_>, _>>()?;
     target.deliver(context, None, rows, &images)
-}
-
-fn with_records(
-    context: &mut Context<'_>,
-    registry: &mut Registry,
-    mut rows: Vec<Row>,
-    intent: Intent,
-    target: &Target,
-) -> Outcome {
-    let mut changes = Vec::new();
-    for row in &mut rows {
-        let path = target.path(row);
-        changes.push(plan(context, registry, row, intent, path.as_deref()).map_err(|error| row.locate(error))?);
-    }
-    // In a table, new boards may stand beside those that keep their tokens.
-    if intent == Intent::Set && changes.iter().all(|change| change.intent == Intent::Add) {
-        return Err(
-            "-keep-token: there is no token to keep. Check the name, or leave the flag out for a new board".into()
-        );
-    }
-    let images: Vec<Vec<u8>> = changes.iter().map(|change| change.image.clone()).collect();
-    let begun = changes.iter_mut().try_for_each(|change| registry.begin(change));
-    let delivered = match (begun, target) {
-        (Ok(()), Target::Port(_)) => {
-            registry.during(&mut changes[0], || target.deliver(context, None, &rows, &images))?
-        }
-        (begun, _) => begun.and_then(|()| target.deliver(context, Some(registry), &rows, &images)),
-    };
-    delivered.map_err(|cause| registry.revert(&changes, cause))?;
-    if !registry.nodes.can_expect() {
-        context.complain("Warning: until all servers run Lictor 0.2, a board is only listed after it has joined");
-    }
-    error::all(changes.iter_mut().zip(&rows).map(|(change, row)| {
-        registry.commit(context, change)?;
-        let name = &change.planned.name;
-        let done = if change.before.admits(&change.secret) {
-            format!("{name} keeps its token")
-        } else {
-            format!("Created the token of {name}")
-        };
-        context.say(&format!("{done}, with the policy {}", agent_base::board_token::policy_name(name)));
-        registry.report_site(context, &change.before, &change.board.record, &row.edit.site);
-        Ok(())
-    }))
-}
-
-/// Plans the change of one board, whose image goes to the file `out`.
-fn plan(
-    context: &mut Context<'_>,
-    registry: &mut Registry,
-    row: &mut Row,
-    intent: Intent,
-    out: Option<&str>,
-) -> Result<Change, Error> {
-    let name = row.bind()?;
-    let edit = &mut row.edit;
-    out.map(output::check_target).transpose()?;
-    let mut board = registry.board(&name)?;
-    let previous = out.and_then(Image::find).filter(|image| image.settings.name.eq_ignore_ascii_case(&name));
-    if let Some(image) = &previous {
-        match registry.take_over(&mut board, image, &Additions { needs: edit.needs.clone(), site: edit.site.clone() }) {
-            Err(Error::DoubtfulImage { .. }) if intent.is_replacement() || board.record.is_admitted() => {}
-            taken => taken?,
-        }
-    }
-    if intent == Intent::Set && board.standing == Standing::Lost {
-        context.say(&format!("The cluster has lost the token of {name}, which -keep-token creates again"));
-        board.standing = Standing::Clear;
-    }
-    let is_repeated =
-        board.record.state != State::Adding && previous.is_some_and(|image| board.record.admits(&image.secret));
-    let intent = match intent {
-        Intent::Add if is_repeated => board.record.check_stays(&edit.site).map(|()| Intent::Set)?,
-        _ if intent != Intent::Rotate && registry.is_free(&board)? => Intent::Add,
-        intent => intent,
-    };
-    // In this command, a board without -remote gossips, and another network without a password is open.
-    if edit.mode().is_none() {
-        edit.remote = Some(false);
-        let was_remote = board.record.settings.as_ref().is_some_and(|settings| settings.remote);
-        if intent != Intent::Add
-            && (was_remote || matches!(remote::status(&registry.access.client, &name), Ok(Some(_))))
-        {
-            context.complain(&format!("Warning: {name} is a remote board. Without -remote, it gets the gossip key"));
-        }
-    }
-    let named = edit.apply(&Input::default())?;
-    if !named.wifi.is_empty() && board.record.settings.as_ref().is_some_and(|settings| settings.wifi != named.wifi) {
-        if intent != Intent::Add && edit.wifi_password.is_none() && !board.record.wifi_password.is_empty() {
-            context.complain(&format!(
-                "Warning: {name} loses its Wi-Fi password. If the new network has one, pass -wifi-password-file"
-            ));
-        }
-        edit.wifi_password.get_or_insert_default();
-    }
-    let change = registry.plan(context, &name, board, intent, edit)?;
-    let record = &change.planned;
-    if intent == Intent::Rotate {
-        registry.check_air(record)?;
-    }
-    output::warn(context, edit.origin.as_deref().unwrap_or(&name), &change.image, Some(record));
-    if intent != Intent::Add {
-        name_kept_settings(context, record, &named);
-    }
-    Ok(change)
-}
-
-/// Names the settings that come from the record, because leaving one out used to remove it.
-fn name_kept_settings(context: &mut Context<'_>, record: &Record, named: &Input) {
-    let all = json!(record.settings);
-    let named = json!(named);
-    let kept =
-        all.as_object().into_iter().flatten().filter(|(field, value)| *field != "name" && named[field] != **value);
-    let kept: Vec<&str> = kept.map(|(field, _)| field.as_str()).collect();
-    if !kept.is_empty() {
-        context.say(&format!(
-            "{} keeps these settings, unless `device set -unset` removes them: {}",
-            record.name,
-            kept.join(", ")
-        ));
-    }
 }
 
 impl Target {

@@ -30,10 +30,10 @@ pub(crate) const SPEC: Spec = Spec {
             probe-rs. A Pico needs neither: hold its button BOOTSEL while you plug it in. A board that has firmware in C \
             gets only its settings, with -chip and -partition or -address. -board=emulated starts a board for each NAME \
             in QEMU, in the background.\n\n\
-            If the board will be out of reach, pass -update-key. `{cmd} device set` can then change it without a cable.\n\n\
+            The board gets the cluster's signing key, so `{cmd} device update` and `set` reach an ESP32 or a Pico without a cable.\n\n\
             $ {cmd} device setup\n\
             $ {cmd} device setup -board=esp32-c3 -node-meta=room:kitchen oven\n\
-            $ {cmd} device setup -remote -update-key=$({cmd} device key -out=release.key) pump\n\
+            $ {cmd} device setup -remote -site=acme pump\n\
             $ {cmd} device setup -chip=esp32c3 -partition=lictor -wifi=home oven\n\
             $ {cmd} device setup -board=emulated oven pump",
     kind: CommandKind::Leaf {
@@ -122,7 +122,7 @@ fn prepare<'a>(
         }
         (Err(error), _) => Err(error),
         (Ok(()), _) => {
-            let hardware = request.connect(context, &board.record, cable)?;
+            let hardware = request.connect(context, &registry.nodes, &board.record, cable)?;
             Ok(Job::Flash(request.into(), hardware.into()))
         }
     }

@@ -17,23 +17,29 @@ use crate::cli::{
     device::{
         error::Error,
         image::decode,
+        inspect::list,
+        ota::key::PublicKey,
         record::{
             Record, State,
             access::{self, Access},
+            keys,
+            pending::Stage,
             registry::{Board, Registry, Standing},
             store::Store,
+            values::{PASSWORD, plain},
         },
     },
     flags,
+    health::Snapshot,
     table::{columns, row},
 };
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device show",
-    synopsis: "Shows the settings of a board",
+    synopsis: "Shows the health and the settings of a board",
     usage: "[options] NAME | IMAGE",
-    about: "Shows the record of the board NAME: its settings, its site and rules, and the state of its token. `{cmd} device \
-            list` shows its health. Secrets are never shown.\n\n\
+    about: "Shows the board NAME: its model, address and health, the settings that it has confirmed and those that are \
+            pending, its site and rules, and the state of its token. Secrets are never shown.\n\n\
             IMAGE is a file with settings or credentials, or a page that was read out of a board's flash. \"-\" is standard \
             input.\n\n\
             $ {cmd} device show oven\n\
@@ -42,6 +48,8 @@ pub(crate) const SPEC: Spec = Spec {
     ours: true,
 };
 
+/// The rows that come first.
+const FIRST: [&str; 7] = ["name", "site", "model", "address", "health", "release", "state"];
 /// Maximum length of an image in bytes. A page of flash is far shorter.
 const MAX_PAGE: u64 = 1 << 20;
 
@@ -56,14 +64,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         of_image(context, &argument)?
     } else {
         let store = store?;
-        let board = Access::required(context, matches).and_then(|access| Registry::read(&access)?.board(&argument));
-        match board {
-            Ok(board) if board.record.state == State::Absent => return Err(Error::NoRecord(argument).into()),
-            Ok(board) => of_record(&board.record, state_of(&board)),
+        match Access::required(context, matches).and_then(|access| of_board(context, &access, &argument)) {
+            Ok(shown) => shown,
+            Err(error @ Error::NoRecord(_)) => return Err(error.into()),
             Err(error) if has_record => {
                 let record = store.read(&argument)?;
                 context.complain(&format!("Warning: this record was not compared with the cluster. {error}"));
-                of_record(&record, "unknown")
+                let mut shown = of_record(&record, "unknown");
+                shown["health"] = json!("unknown");
+                shown
             }
             Err(error) => return Err(error.into()),
         }
@@ -71,17 +80,81 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if wants_json {
         return flags::print_json(context, &shown);
     }
-    let fields = shown.as_object().into_iter().flatten().filter(|(name, _)| *name != "rules");
+    let fields =
+        shown.as_object().into_iter().flatten().filter(|(name, _)| !["rules", "pending"].contains(&name.as_str()));
     let mut rows: Vec<Vec<String>> = fields.map(|(name, value)| row([name, &plain(value)])).collect();
     if !is_image {
         rows.retain(|cells| !cells[1].is_empty());
-        rows.sort_by_key(|cells| !["name", "site", "state"].contains(&cells[0].as_str()));
+        rows.sort_by_key(|cells| FIRST.iter().position(|name| *name == cells[0]).unwrap_or(FIRST.len()));
     }
     context.say(&columns(&rows));
+    if let Some(pending) = shown.get("pending") {
+        let changed = pending["settings"].as_object().into_iter().flatten();
+        let rows: Vec<Vec<String>> = changed.map(|(name, value)| row([&format!("  {name}"), &plain(value)])).collect();
+        context.say(format!("\nPending, {}\n{}", plain(&pending["state"]), columns(&rows)).trim_end());
+    }
     if let Some(rules) = shown["rules"].as_str() {
         context.say(&format!("\nRules:\n{}", rules.replace("{\n  ", "{ ").replace("\n}", " }")));
     }
     Ok(())
+}
+
+/// Returns the record of a board, with what the cluster says about it.
+fn of_board(context: &mut Context<'_>, access: &Access, name: &str) -> Result<Value, Error> {
+    let mut registry = Registry::read(access)?;
+    let board = registry.board(name)?;
+    let record = &board.record;
+    if record.state == State::Absent {
+        return Err(Error::NoRecord(name.to_owned()));
+    }
+    let mut shown = of_record(record, state_of(&board));
+    let snapshot = Snapshot::read(context, &access.client, None).map_err(Error::request("reading", "the catalog"))?;
+    match list::entry(&snapshot, name) {
+        Some(entry) => {
+            shown["health"] = json!(entry.health);
+            shown["address"] = json!(entry.address);
+            shown["release"] = json!(entry.release);
+            if !entry.model.is_empty() {
+                shown["model"] = json!(entry.model);
+            }
+        }
+        None if record.state == State::Removed => {}
+        None => shown["health"] = json!("unknown: the catalog has no such board"),
+    }
+    if record.is_admitted() && registry.nodes.is_new(name) && shown.get("pending").is_none() {
+        shown["pending"] = json!({ "state": "until the board first joins: all of its settings" });
+    }
+    let reported = registry.nodes.update_metadata(name).as_ref().map(keys::reported_keys).unwrap_or_default();
+    if !reported.is_empty() && !record.update_keys().iter().map(PublicKey::id).eq(reported.iter().copied().map(Some)) {
+        shown["reported_keys"] = reported.iter().map(|id| format!("{id}…")).collect();
+    }
+    shown["known_servers"] = json!(access.directory.as_deref().map(|directory| record.known_seeds(directory)));
+    Ok(shown)
+}
+
+/// Returns what a board has not confirmed. `None`: there is nothing.
+fn pending(record: &Record) -> Option<Value> {
+    let pending = record.pending.as_ref().filter(|_| record.is_admitted())?;
+    let values = pending.values();
+    let mut settings = json!({});
+    for name in record.pending_names() {
+        settings[&name] = json!(match values.get(&name) {
+            "" => "(none)",
+            _ if name == PASSWORD => "(another one)",
+            value => value,
+        });
+    }
+    if record.current_settings().is_some() && pending.seeds != record.seeds && !record.seeds.is_empty() {
+        settings["known_servers"] = json!(pending.seeds);
+    }
+    let state = match pending.stage {
+        Stage::Installed { last_start: None } => "until the board joins with its newest image",
+        _ if settings == json!({}) => return None,
+        Stage::Installed { .. } => "until the board joins with what was flashed",
+        Stage::Written => "only written to a file. A change includes it with -pending",
+        Stage::Sent => "sent without a result. If no command runs, repeat it",
+    };
+    Some(json!({ "state": state, "settings": settings }))
 }
 
 fn of_record(record: &Record, state: &str) -> Value {
@@ -95,6 +168,10 @@ fn of_record(record: &Record, state: &str) -> Value {
     shown["site"] = json!(record.site);
     shown["rules"] = json!(record.rules);
     shown["hardware"] = json!(record.hardware);
+    shown["model"] = json!(record.hardware.as_ref().and_then(|kind| kind.board.as_ref()));
+    if let Some(pending) = pending(record) {
+        shown["pending"] = pending;
+    }
     shown
 }
 
@@ -155,18 +232,6 @@ fn shown_credentials(credentials: &Credentials<'_>) -> Value {
         "certificate_octets": credentials.certificate.len(),
         "has_key": !credentials.key.is_empty(),
     })
-}
-
-fn plain(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Null => String::new(),
-        Value::Array(list) => list.iter().map(plain).collect::<Vec<_>>().join(","),
-        Value::Object(fields) => {
-            fields.iter().map(|(name, value)| format!("{name}={}", plain(value))).collect::<Vec<_>>().join(" ")
-        }
-        other => other.to_string(),
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 mod rows;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use agent_config::load::encoding;
 use rows::{Cell, Row};
@@ -33,10 +33,12 @@ enum Column<'a> {
     Key,
     /// The site to which the token is bound.
     Site,
+    /// `remote`, as yes or no.
+    Remote,
 }
 
 /// Names of columns, without spaces, hyphens and underscores, and in small letters.
-const COLUMNS: [(&str, Column<'_>); 17] = [
+const COLUMNS: [(&str, Column<'_>); 19] = [
     ("name", Column::Text("name")),
     ("nodename", Column::Text("name")),
     ("nodeid", Column::Text("node_id")),
@@ -54,7 +56,15 @@ const COLUMNS: [(&str, Column<'_>); 17] = [
     ("wifipassword", Column::WifiPassword),
     ("key", Column::Key),
     ("site", Column::Site),
+    ("remote", Column::Remote),
+    ("heartbeat", Column::Text("heartbeat")),
 ];
+
+/// What people and spreadsheets write for yes, in small letters. Spreadsheets save a boolean in the user's language.
+const YES: [&str; 13] =
+    ["yes", "y", "true", "1", "x", "remote", "ja", "wahr", "waar", "oui", "vrai", "verdadero", "vero"];
+/// The same for no.
+const NO: [&str; 12] = ["no", "n", "false", "0", "-", "gossip", "nein", "falsch", "onwaar", "non", "faux", "falso"];
 
 /// One board.
 #[derive(Debug, PartialEq, Eq)]
@@ -64,6 +74,8 @@ pub struct Board {
     pub name: String,
     /// Its settings as JSON: those for all boards, with what its line says.
     pub settings: String,
+    /// Its own cells, by the names of their settings, such as `wifi` or `node_meta.room`.
+    pub cells: BTreeMap<String, String>,
     /// `None`: the one for all boards.
     pub token: Option<String>,
     pub wifi_password: Option<String>,
@@ -174,12 +186,18 @@ fn board(record: &[&str], columns: &[Option<Column<'_>>], mut settings: Map<Stri
         return Err(format!("{cell} has no column. Put a text with a separator between quotes"));
     }
     let (mut token, mut wifi_password, mut key) = (None, None, None);
-    let mut site = None;
+    let (mut site, mut cells) = (None, BTreeMap::new());
     for (&cell, column) in record.iter().zip(columns).filter(|(cell, _)| !cell.is_empty()) {
         match column {
             None => {}
             Some(Column::Text(field)) => {
                 settings.insert((*field).to_owned(), json!(cell));
+                cells.insert((*field).to_owned(), cell.to_owned());
+            }
+            Some(Column::Remote) => {
+                let is_remote = is_yes(cell).ok_or_else(|| format!("remote is {cell:?}: write yes or no"))?;
+                settings.insert("remote".to_owned(), json!(is_remote));
+                cells.insert("remote".to_owned(), is_remote.to_string());
             }
             Some(Column::Network(part)) => set_network(&mut settings, part, cell)?,
             Some(Column::Meta(key)) => {
@@ -188,6 +206,7 @@ fn board(record: &[&str], columns: &[Option<Column<'_>>], mut settings: Map<Stri
                 if let Value::Object(meta) = settings.entry(field).or_insert_with(|| json!({})) {
                     meta.insert((*key).to_owned(), json!(cell));
                 }
+                cells.insert(format!("node_meta.{key}"), cell.to_owned());
             }
             Some(Column::Seeds) => {
                 let seeds: Vec<_> = cell.split([' ', ',', ';']).filter(|seed| !seed.is_empty()).collect();
@@ -208,7 +227,13 @@ fn board(record: &[&str], columns: &[Option<Column<'_>>], mut settings: Map<Stri
     if name.contains(['/', '\\']) || name.starts_with('.') {
         return Err(format!("{name:?} cannot be the name of a file"));
     }
-    Ok(Board { line: 0, name, settings: Value::Object(settings).to_string(), token, wifi_password, key, site })
+    Ok(Board { line: 0, name, settings: Value::Object(settings).to_string(), cells, token, wifi_password, key, site })
+}
+
+fn is_yes(cell: &str) -> Option<bool> {
+    let word = cell.to_lowercase();
+    let is_yes = YES.contains(&word.as_str());
+    (is_yes || NO.contains(&word.as_str())).then_some(is_yes)
 }
 
 /// Sets a part of `network`, which is "dhcp" or missing if only the table has addresses. An address without a prefix gets
@@ -341,6 +366,7 @@ mod tests {
             ("name,wifi_password\nnorth, “sesame”\n", "line 2, column 2: the cell is in curly quotes"),
             ("name,wifi_password\nnorth,\"sesame\n\"\n", "line 2, column 2: the cell has a line break"),
             ("\nnorth,sesame\n", "line 2: the first row must name the columns"),
+            ("name,remote\nnorth,WAHR\nsouth,maybe\n", "line 3: remote is \"maybe\": write yes or no"),
             ("name\n../north\n", "cannot be the name of a file"),
         ] {
             let error = boards(text, json!({})).unwrap_err();

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use agent_base::{name_case::same, peer::Version};
+use agent_base::{name_case::same, peer::Version, text::one_line};
 use agent_devices as sleeping;
 use agent_health::{
     Awaited, Findings, Health, Item, ListingKind, NodeKind, ProblemKind,
@@ -27,7 +27,7 @@ use crate::cli::{
     CommandKind, Spec,
     client::Client,
     context::{Context, Failure, Outcome, none},
-    device::ota::orders::Pair,
+    device::{ota::orders::Pair, record::seeds::Seeds},
     flags,
     health::Snapshot,
     local_time,
@@ -218,7 +218,27 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if site.is_none() {
         unusable::append(context, &client, &snapshot, wants_json);
     }
+    let seeds = Seeds::of_command(context, matches, &client, site.as_deref());
+    seeds.warn(context);
+    seeds.note_unknown(context);
     Ok(())
+}
+
+/// What the list says about one board.
+pub(crate) struct Entry {
+    pub model: String,
+    pub address: String,
+    /// Its status, with the causes of a problem.
+    pub health: String,
+    pub release: Option<String>,
+}
+
+/// Returns the entry of a board. `None`: the catalog lacks it.
+pub(crate) fn entry(snapshot: &Snapshot, name: &str) -> Option<Entry> {
+    let device = snapshot.with(devices).into_iter().find(|device| same(&device.node, name))?;
+    let status = status_in_words(&device.status).to_owned();
+    let health = if device.causes.is_empty() { status } else { format!("{status}: {}", device.causes.join("; ")) };
+    Some(Entry { model: device.board, address: device.address, health: one_line(&health), release: device.release })
 }
 
 /// Reads the wanted releases. The servers leave out those that the token may not read.

@@ -1,6 +1,6 @@
 //! Sends new settings to boards over the network. A board keeps them only if it is healthy with them.
 
-use std::{cell::Cell, collections::BTreeMap};
+use std::{cell::Cell, collections::BTreeMap, path::Path};
 
 use agent_base::model::{AclToken, NodeInfo};
 use agent_core::wire::{
@@ -17,12 +17,16 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use super::{
     fleet,
+    key::PublicKey,
     orders::{self, Job},
 };
 use crate::cli::{
-    client::Client,
     context::{Context, Outcome},
-    device::cluster::{board_acls::is_unconfirmed, cluster_settings, nodes, remote},
+    device::{
+        cluster::{board_acls::is_unconfirmed, cluster_settings, nodes, remote},
+        error::Error,
+        record::{access::Access, pending},
+    },
     health::Snapshot,
 };
 
@@ -44,6 +48,12 @@ impl Options {
     pub fn refuses_keys_of(&self, image: &[u8]) -> bool {
         !self.replaces_key && !update_keys(image).iter().any(|own| own == self.key.public_key().as_ref())
     }
+
+    /// Checks that a board with this metadata could take the image.
+    pub fn check(&self, metadata: &Metadata, image: &[u8]) -> Result<(), &'static str> {
+        check_format(metadata, image)?;
+        check_emergency_key(metadata, image, PublicKey::of(&self.key).id())
+    }
 }
 
 /// What has become of the settings for a board.
@@ -53,6 +63,10 @@ pub enum Fate {
     NotSent,
     /// The board has not got the order to keep them, so it rolls back.
     Tried,
+    /// The same in a rollout that has ended. `has_other_token`: the board has shown that it does not have the image's token.
+    Rejected {
+        has_other_token: bool,
+    },
     /// It may have got that order.
     MayKeep,
     Kept,
@@ -81,6 +95,8 @@ pub struct Outgoing {
     misdirected: Option<u32>,
     /// Whether the board is remote now, so that its token encrypts the image.
     is_remote: bool,
+    /// Whether the image's token is not the one with which a remote board has decrypted it.
+    has_other_token: bool,
 }
 
 impl Outgoing {
@@ -112,6 +128,7 @@ impl Outgoing {
             sent: Cell::default(),
             misdirected: None,
             is_remote: false,
+            has_other_token: false,
         })
     }
 
@@ -126,6 +143,16 @@ impl Outgoing {
             self.misdirected = Some(attempt);
         }
         self.misdirected == Some(attempt)
+    }
+
+    /// Notes which token a remote board has, once it has decrypted the last order.
+    fn note_token(&mut self, board: &Board) {
+        let has_tried = |it: Metadata| {
+            matches!(it.status, Status::SettingsTrial | Status::SettingsRolledBack) && it.attempt == self.sent.get()
+        };
+        if self.is_remote && self.sent.get().is_some() && board.metadata.is_some_and(has_tried) {
+            self.has_other_token = Settings::decode(&self.bytes).is_ok_and(|image| image.token != self.tokens[0]);
+        }
     }
 
     /// Adds the other `tokens` that the board may have. A new name comes with a new token, and so does a rotation.
@@ -143,6 +170,7 @@ struct Configure<'a> {
     /// By the names that the boards have now.
     images: &'a mut BTreeMap<String, Outgoing>,
     options: Options,
+    directory: Option<&'a Path>,
     gossip: Key,
     /// Random, and different for each order.
     nonces: ring::rand::SystemRandom,
@@ -150,7 +178,7 @@ struct Configure<'a> {
 
 impl Job for Configure<'_> {
     fn title(&self) -> String {
-        format!("device configure, for {} boards", self.images.len())
+        format!("new settings for {} boards", self.images.len())
     }
 
     fn boards(&mut self, snapshot: &Snapshot) -> Boards {
@@ -161,6 +189,7 @@ impl Job for Configure<'_> {
             let mut old = find(name);
             image.is_remote = old.metadata.map_or(image.is_remote, |it| it.protection == Some(Protection::Remote));
             old.has_other_token = image.try_other_token(&old);
+            image.note_token(&old);
             // Both names are members for a moment after each restart.
             let is_back = old.is_member && old.metadata.is_some_and(|it| it.status == Status::SettingsRolledBack);
             let is_there = |next: &Board| next.is_member && next.metadata.is_some();
@@ -192,34 +221,50 @@ impl Job for Configure<'_> {
         order[..len.expect("the lengths of the name and the image were checked")].to_vec()
     }
 
+    fn note_kept(&self, name: &str, _: &Board) -> Result<(), Error> {
+        self.directory.map_or(Ok(()), |directory| pending::note_kept(directory, name, &self.images[name].bytes))
+    }
+
     fn next_name(&self, board: &str) -> Option<&str> {
         self.images.get(board)?.next_name.as_deref()
     }
 }
 
-/// Sends the images, which are listed by the names that their boards have now.
+/// Sends the images, which are listed by the names that their boards have now. The summary also counts the boards that are
+/// `left_out`, each for its reason.
 pub fn send(
     context: &mut Context<'_>,
-    client: &Client,
+    access: &Access,
     mut images: BTreeMap<String, Outgoing>,
+    left_out: BTreeMap<String, String>,
     options: Options,
 ) -> Sent {
     let mut rollout = Rollout::new(options.plan.clone());
-    let outcome = roll_out(context, client, &mut images, options, &mut rollout);
+    for (name, why) in left_out {
+        context.complain(&format!("Warning: {name} is left out: {why}"));
+        rollout.leave_out(name, why);
+    }
+    let outcome = roll_out(context, access, &mut images, options, &mut rollout);
     let fates = images.into_iter().map(|(name, image)| {
-        let has_kept = image.fate.get() != Fate::NotSent && rollout.has_kept(&name);
-        (name, if has_kept { Fate::Kept } else { image.fate.get() })
+        let fate = match image.fate.get() {
+            Fate::NotSent => Fate::NotSent,
+            _ if rollout.has_kept(&name) => Fate::Kept,
+            Fate::Tried if rollout.is_over() => Fate::Rejected { has_other_token: image.has_other_token },
+            fate => fate,
+        };
+        (name, fate)
     });
     Sent { outcome, fates: fates.collect() }
 }
 
 fn roll_out(
     context: &mut Context<'_>,
-    client: &Client,
+    access: &Access,
     images: &mut BTreeMap<String, Outgoing>,
     options: Options,
     rollout: &mut Rollout,
 ) -> Outcome {
+    let (client, directory) = (&access.client, access.directory.as_deref());
     let gossip = match options.gossip {
         Some(key) => key,
         None => {
@@ -237,8 +282,8 @@ fn roll_out(
     if images.values().any(|image| is_remote(&image.bytes)) {
         remote::check_servers(&client.members()?)?;
     }
-    let mut job = Configure { images, options, gossip, nonces: ring::rand::SystemRandom::new() };
-    orders::with_cluster(client, Err("Interrupted before any order was given".into()), async |cluster| {
+    let mut job = Configure { images, options, directory, gossip, nonces: ring::rand::SystemRandom::new() };
+    let outcome = orders::with_cluster(client, Err("Interrupted before any order was given".into()), async |cluster| {
         let snapshot = cluster.whole_snapshot().await?;
         job.check(context, &snapshot, cluster.has_acls().await)?;
         if job.options.is_dry {
@@ -247,18 +292,15 @@ fn roll_out(
         cluster.lock_or_fail(context, &job).await?;
         let summary = cluster.roll_out(context, &mut job, rollout).await?;
         orders::report(context, &summary)
-    })?;
-    // Gossip would list converted boards as failed for days.
-    let is_converted = |name: &str| job.images.get(name).is_some_and(|image| image.is_remote);
-    if !job.options.is_dry && job.images.values().any(|image| image.is_remote) {
+    });
+    let is_converted =
+        |name: &str| rollout.has_kept(name) && job.images.get(name).is_some_and(|image| is_remote(&image.bytes));
+    if job.images.keys().any(|name| is_converted(name)) {
         for member in client.members().iter().flatten().filter(|member| is_converted(&member.name)) {
-            if let Err(error) = nodes::prune(client, member) {
-                let name = &member.name;
-                context.complain(&format!("Warning: {name} stays in `members` until `force-leave -prune`: {error}"));
-            }
+            nodes::prune_converted(context, client, member);
         }
     }
-    Ok(())
+    outcome
 }
 
 fn by_name(snapshot: &Snapshot) -> BTreeMap<&str, &NodeInfo> {
@@ -272,7 +314,6 @@ fn update_keys(image: &[u8]) -> &[[u8; 32]] {
 impl Configure<'_> {
     /// Checks all images against what their boards say, before the first one is sent.
     fn check(&self, context: &mut Context<'_>, snapshot: &Snapshot, has_acls: bool) -> Result<(), String> {
-        let signer = self.options.key.public_key().as_ref().first_chunk().and_then(KeyId::of);
         let nodes = by_name(snapshot);
         let find = |name: &str| nodes.get(name).map(|node| fleet::board(node, &[]));
         for (node, Outgoing { path, bytes, next_name, .. }) in self.images.iter() {
@@ -281,9 +322,7 @@ impl Configure<'_> {
             }
             // The rollout names a board that is not there.
             let Some(metadata) = find(node).and_then(|board| board.metadata) else { continue };
-            let refuse = |why| format!("{node} cannot take {path}: {why}");
-            check_format(&metadata, bytes).map_err(refuse)?;
-            check_emergency_key(&metadata, bytes, signer).map_err(refuse)?;
+            self.options.check(&metadata, bytes).map_err(|why| format!("{node} cannot take {path}: {why}"))?;
             if metadata.everyday_key.is_none() && update_keys(bytes).len() == 1 {
                 context.complain(&format!(
                     "Warning: {path} has one update key. If {node} has an emergency key now, it loses it"

@@ -1,29 +1,52 @@
-//! `device key`: makes the key that signs releases of boards' firmware.
+//! `device key`: makes the key that signs releases and settings of boards.
 
-use std::{fs::OpenOptions, io::Write as _, path::Path};
+use std::{fmt, fs::OpenOptions, io::Write as _, path::Path};
 
 use agent_base::os::{is_standard_output, open_private};
+use agent_embedded::update::KeyId;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ArgMatches;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use crate::cli::{
     CommandKind, Spec,
-    context::{Context, Failure, Outcome, none},
+    cluster::folder,
+    context::{Context, Outcome, none},
+    device::{cluster::signing_key::SigningKey, error::Error, record::access},
     files::Files,
     flags,
 };
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device key",
-    synopsis: "Generates a signing key for OTA updates",
-    usage: "-out=FILE",
-    about: "Writes a new private key into FILE, which only its owner may read, and prints the public one. If the file \
-            already has a key, that one stays, and its public key is printed.\n\n\
-            Keep the private key safe: anyone who has it can sign releases, and without it you cannot sign any.\n\n\
-            $ {cmd} device key -out=release.key",
+    synopsis: "Creates or shows a signing key for OTA updates",
+    usage: "[-out=FILE | -use=KEY]",
+    about: "Prints the public half of the cluster's signing key, and creates that key if the cluster directory has none. New \
+            boards get it, and `{cmd} device update`, `set` and `rotate` sign with it. Anyone who has the private half can \
+            change these boards' firmware, and without it you need the cable.\n\n\
+            With -out, it writes a separate private key into FILE, which only its owner may read, and prints the public one. \
+            If the file already has a key, that one stays.\n\n\
+            -use chooses another key for new boards. Given a public key, the directory keeps no private one, and commands \
+            need -key. Boards that exist keep their keys, until a release with -next-key replaces them.\n\n\
+            $ {cmd} device key\n\
+            $ {cmd} device key -out=next.key\n\
+            $ {cmd} device key -use=next.key",
     kind: CommandKind::Leaf {
-        flags: |command| command.arg(flags::text("out", "file", "The file of the private key.")),
+        flags: |command| {
+            command.args([
+                flags::text("out", "file", "The file of a separate private key."),
+                flags::text(
+                    "use",
+                    "key",
+                    "Make this the cluster's key: the file of a private key, or the text of a public one.",
+                ),
+                flags::text(
+                    "cluster",
+                    "directory",
+                    "The directory from `cluster create`. The default is that of `setup`, or ./cluster.",
+                ),
+            ])
+        },
         run,
     },
     ours: true,
@@ -32,34 +55,115 @@ pub(crate) const SPEC: Spec = Spec {
 /// Marks a private key. Without it, both keys of a pair would look alike.
 const PRIVATE: &str = "private:";
 
+/// The public half of a key. [`Display`](fmt::Display) writes it in base64.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PublicKey(pub [u8; 32]);
+
+impl PublicKey {
+    pub fn of(private: &Ed25519KeyPair) -> Self {
+        PublicKey(*private.public_key().as_ref().first_chunk().expect("such a key has 32 bytes"))
+    }
+
+    pub fn parse(text: &str) -> Option<Self> {
+        decode(text).ok().map(PublicKey)
+    }
+
+    /// Returns what a board reports of it.
+    pub fn id(&self) -> Option<KeyId> {
+        KeyId::of(&self.0)
+    }
+}
+
+impl fmt::Display for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&STANDARD.encode(self.0))
+    }
+}
+
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
-    let path = flags::value(matches, "out").ok_or_else(|| Failure::Usage("The flag -out is needed.".to_owned()))?;
+    flags::excludes(matches, "out", &["use", "cluster"])?;
+    let public = match flags::value(matches, "out") {
+        Some(path) => separate_key(context, path)?,
+        None => cluster_key(context, matches)?,
+    };
+    context.say(&public.to_string());
+    Ok(())
+}
+
+fn separate_key(context: &mut Context<'_>, path: &str) -> Result<PublicKey, String> {
     if matches!(path, "-" | "/dev/stdout") || is_standard_output(Path::new(path)) {
         return Err("-out: the private key needs a file, because the public one is printed".into());
     }
     if !Path::new(path).exists() {
-        let mut seed = [0; 32];
-        getrandom::fill(&mut seed).map_err(|error| format!("Error reading random data: {error}"))?;
+        let text = generate()?;
         let file = open_private(OpenOptions::new().write(true).create_new(true), Path::new(path));
         file.and_then(|mut file| {
-            writeln!(file, "{PRIVATE}{}", STANDARD.encode(seed))?;
+            writeln!(file, "{text}")?;
             file.sync_all()
         })
         .map_err(|error| format!("Error writing {path}: {error}"))?;
     }
-    let key = read(path, &mut Files::new(context.input))?;
-    context.say(&STANDARD.encode(key.public_key()));
-    Ok(())
+    Ok(PublicKey::of(&read(path, &mut Files::new(context.input))?))
 }
 
-/// Reads a private key that [`run`] has written.
+fn cluster_key(context: &mut Context<'_>, matches: &ArgMatches) -> Result<PublicKey, Error> {
+    let directory = access::directory(context, matches)?;
+    if folder::machines(&directory).is_empty() && folder::configs(&directory)?.is_empty() {
+        return Err(format!("{} is no directory of `setup` or `cluster create`", directory.display()).into());
+    }
+    let key = match (flags::value(matches, "use"), SigningKey::read(&directory)?) {
+        (None, Some(present)) => return Ok(present.public),
+        (None, None) => SigningKey::generate()?,
+        (Some(given), _) => {
+            let mut files = Files::new(context.input);
+            let public = PublicKey(public(given, &mut files).map_err(|why| format!("-use: {why}"))?);
+            match Path::new(given).is_file() {
+                true => SigningKey::parse(&files.text(Some(given))?)?,
+                false => SigningKey::of_public(public),
+            }
+        }
+    };
+    if let Some(copy) = key.write(&directory)? {
+        context.complain(&format!(
+            "The former private key is now {}. Move it off this machine, and keep it while any board has it",
+            copy.display()
+        ));
+    }
+    context.complain(&format!(
+        "New boards get the key in {}. Take a new backup. A board without a key needs it by cable: `{} device set NAME \
+         -cable -update-key=cluster`",
+        SigningKey::path(&directory).display(),
+        context.product.command()
+    ));
+    Ok(key.public)
+}
+
+/// Returns a new private key, as its file has it.
+///
+/// # Errors
+/// The system has no random data.
+pub(crate) fn generate() -> Result<String, String> {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).map_err(|error| format!("Error reading random data: {error}"))?;
+    Ok(format!("{PRIVATE}{}", STANDARD.encode(seed)))
+}
+
+/// Reads the file of a private key.
 ///
 /// # Errors
 /// The text names the file and what is wrong.
 pub(crate) fn read(path: &str, files: &mut Files<'_>) -> Result<Ed25519KeyPair, String> {
-    let seed = seed(&files.text(Some(path))?).map_err(|why| format!("Error in {path}: {why}"))?;
-    Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|_| format!("Error in {path}: it is not a private key"))
+    parse(&files.text(Some(path))?).map_err(|why| format!("Error in {path}: {why}"))
+}
+
+/// Decodes the content of such a file. Older files lack the mark.
+///
+/// # Errors
+/// It has no key. The text does not contain it.
+pub(crate) fn parse(text: &str) -> Result<Ed25519KeyPair, &'static str> {
+    let seed = decode(text.trim().trim_start_matches(PRIVATE))?;
+    Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|_| "it is not a private key")
 }
 
 /// Returns a public key. `text` is that key, or the path of the private one, which proves that somebody has it.
@@ -77,7 +181,7 @@ pub(crate) fn public(text: &str, files: &mut Files<'_>) -> Result<[u8; 32], Stri
             "{text} may have a public key, because it lacks the mark {PRIVATE} Give the public key as text"
         ));
     }
-    Ok(*read(text, files)?.public_key().as_ref().first_chunk().expect("such a key has 32 bytes"))
+    Ok(PublicKey::of(&read(text, files)?).0)
 }
 
 /// Checks that a text which should be a public key is no private one.
@@ -89,11 +193,6 @@ pub(crate) fn check_not_private(text: &str) -> Result<(), String> {
         true => Err("that is a private key. `device key -out=FILE` prints its public one".to_owned()),
         false => Ok(()),
     }
-}
-
-/// Decodes the content of a file with a private key. Older files lack the mark.
-fn seed(text: &str) -> Result<[u8; 32], &'static str> {
-    decode(text.trim().trim_start_matches(PRIVATE))
 }
 
 /// Decodes a key of 32 bytes.
@@ -128,7 +227,7 @@ mod tests {
         std::fs::write(&path, "hens").unwrap();
         let wrong = key();
         assert!(wrong.code == 1 && wrong.err.contains("44 characters") && !wrong.err.contains("hens"), "{wrong:?}");
-        assert!(run_with(Product::Lictor, &["device", "key"], &[], "").err.starts_with("The flag -out is needed"));
+        assert!(run_with(Product::Lictor, &["device", "key"], &[], "").err.starts_with("You have no cluster yet"));
     }
 
     #[test]

@@ -4,13 +4,13 @@
 //! transaction that also counts up the flags of the lock. So it fails without the lock, and a restored snapshot is noticed.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::{Duration, Instant},
 };
 
 use agent_base::{os::command_signals::Signals, time::unix_now, url::escape_path};
 use agent_embedded::update::StoreKey;
-use agent_rollout::{Action, Baseline, Boards, Rollout, Summary};
+use agent_rollout::{Action, Baseline, Board, Boards, Rollout, Summary};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -20,6 +20,7 @@ use super::fleet;
 use crate::cli::{
     client::{Client, ClientError},
     context::{Context, Failure, Outcome},
+    device::error::Error,
     health::{self, Notes, Snapshot},
     http_agent::{HttpAgent, succeeded},
     session::{Session, TTL},
@@ -45,6 +46,8 @@ pub trait Job {
     fn resume(&mut self, _snapshot: &Snapshot, _baselines: &BTreeMap<String, Baseline>) {}
     /// The order to try, or with `keep` the confirmation.
     fn order(&self, board: &str, attempt: u32, keep: bool) -> Vec<u8>;
+    /// Notes in its record that a board has kept what it got. The command may be killed before the rollout ends.
+    fn note_kept(&self, name: &str, board: &Board) -> Result<(), Error>;
     /// The name that a board has once it has obeyed, if that is another one.
     fn next_name(&self, _board: &str) -> Option<&str> {
         None
@@ -323,6 +326,7 @@ impl Cluster {
         let mut actions: VecDeque<Action> =
             left.into_iter().filter(|name| boards.contains_key(name)).map(Action::Withdraw).collect();
         let (start, mut failing) = (Instant::now(), None);
+        let mut noted = BTreeSet::new();
         loop {
             let step = async {
                 if !self.is_locked().await? {
@@ -332,6 +336,14 @@ impl Cluster {
                 if !rollout.is_over() {
                     boards = job.boards(&self.snapshot().await?);
                     actions.extend(rollout.step(start.elapsed(), &boards));
+                }
+                for (name, board) in &boards {
+                    if rollout.has_kept(name)
+                        && noted.insert(name.clone())
+                        && let Err(error) = job.note_kept(name, board)
+                    {
+                        context.complain(&format!("Warning: the record of {name} is not up to date yet. {error}"));
+                    }
                 }
                 self.carry_out(context, job, &mut actions).await
             };

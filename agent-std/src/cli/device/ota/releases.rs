@@ -19,7 +19,7 @@ const TOGETHER: usize = 32;
 pub struct Upload<'a> {
     missing: Vec<(String, &'a [u8])>,
     /// Whether the store has other bytes under this number.
-    replaces: bool,
+    pub replaces: bool,
 }
 
 impl<'a> Upload<'a> {
@@ -78,6 +78,18 @@ pub async fn wanted(cluster: &Cluster) -> Result<BTreeMap<String, Wanted>, Clien
     Ok(cluster.tree(&prefix).await?.iter().filter_map(read).collect())
 }
 
+/// Returns the highest number that the store has for a kind of board, or 0.
+pub async fn latest(cluster: &Cluster, board: &str) -> Result<u32, ClientError> {
+    let wanted = wanted(cluster).await?.get(board).map_or(0, |wanted| wanted.release);
+    Ok(stored(cluster, board).await?.into_iter().fold(wanted, u32::max))
+}
+
+/// Returns the numbers of the releases whose chunks are in the store.
+async fn stored(cluster: &Cluster, board: &str) -> Result<Vec<u32>, ClientError> {
+    let folders = cluster.names(&StoreKey::Releases(board).to_string()).await?;
+    Ok(folders.iter().filter_map(|folder| folder.strip_suffix('/')?.parse().ok()).collect())
+}
+
 /// Ends a rollout that has not stopped: makes its release the `next` wanted one, if that is given, and deletes older releases
 /// that are not wanted. `boards` are all of its kind.
 pub async fn conclude(
@@ -94,9 +106,7 @@ pub async fn conclude(
         cluster.write(&[set(&(Wanted::prefix() + board), json!(next).to_string().as_bytes())]).await?;
         kept = Some(number);
     }
-    let folders = cluster.names(&StoreKey::Releases(board).to_string()).await?;
-    let numbers = folders.iter().filter_map(|folder| folder.strip_suffix('/')?.parse().ok());
-    for old in numbers.filter(|old| *old < number && Some(*old) != kept) {
+    for old in stored(cluster, board).await?.into_iter().filter(|old| *old < number && Some(*old) != kept) {
         cluster.write(&[delete("delete-tree", &StoreKey::Release(board, old).to_string())]).await?;
     }
     Ok(())

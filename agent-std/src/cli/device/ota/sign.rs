@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use agent_embedded::update::{BASE_FORMAT, Image, Layout, Product, Ticket, format_read_by};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use clap::ArgMatches;
+use clap::{Arg, ArgMatches};
 use object::{
     elf::{FileHeader32, PT_LOAD},
     endian::Endianness,
@@ -27,25 +27,23 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Signs firmware as a release for OTA updates",
     usage: "[options] DIRECTORY",
     about: "Signs the firmware that `cargo xtask firmware build` has written into DIRECTORY, for both slots of a \
-            board, and writes it into one file.\n\n\
-            For a product of your own, -board is the name in its firmware, -chip names its chip, and DIRECTORY is the \
-            one into which cargo has built it.\n\n\
+            board, and writes it into one file for `{cmd} device update`. That command signs by itself, unless the key is \
+            on another computer.\n\n\
+            For a product of your own, -board is the name in its firmware, and DIRECTORY is the one into which cargo \
+            has built it.\n\n\
             Release numbers must increase. To roll back, sign the old firmware with a new number.\n\n\
             $ {cmd} device sign -board=pico-w -release=17 -key=release.key -out=pico-w-17.update \
             target/firmware/pico-w\n\
-            $ {cmd} device sign -board=door -chip=rp2040 -release=2 -key=release.key -out=2.update \
+            $ {cmd} device sign -board=door -release=2 -key=release.key -out=2.update \
             target/thumbv6m-none-eabi/release",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
-                flags::text("board", "name", "The kind of board: one of Lictor's own, or with -chip your product."),
-                flags::text("chip", "name", "The chip of your product: rp2040, esp32c3, esp32c6 or stm32h743."),
+                flags::text("board", "name", "The kind of board: one of Lictor's own, or your product."),
+                flags::text("chip", "name", "The chip of your product: rp2040, esp32c3, esp32c6 or stm32h743. The default is the one that it was built for."),
                 flags::text("release", "number", "The number of the release, from 1."),
                 flags::text("key", "file", "The private signing key, from `device key`."),
-                flags::text("next-key", "file", {
-                    "The key that replaces the everyday key of boards that keep the release: the file of its private key, or \
-                     the text of the public key."
-                }),
+                next_key_flag(),
                 flags::text("out", "file", "Write the release into this file."),
             ])
         },
@@ -85,18 +83,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         |name: &str| flags::value(matches, name).ok_or_else(|| Failure::Usage(format!("The flag -{name} is needed.")));
     let (board, release, key, out) = (needed("board")?, needed("release")?, needed("key")?, needed("out")?);
     output_file::keep_messages_out(context, Some(out));
-    let slots = slots(board, flags::value(matches, "chip"))?;
-    let release = release.parse().ok().filter(|release| *release > 0);
-    let release = release.ok_or("-release: a number from 1 to 4294967295 is needed")?;
+    let release = number(release)?;
     let mut files = Files::new(context.input);
-    let next_key = flags::value(matches, "next-key").map(|text| key::public(text, &mut files)).transpose();
-    let next_key = next_key.map_err(|why| format!("-next-key: {why}"))?.unwrap_or_default();
+    let next_key = next_key(matches, &mut files)?;
     let key = key::read(key, &mut files)?;
-    let explain = |why: String| firmware_in_c(Path::new(&folder), board).unwrap_or(why);
-    let images = images(Path::new(&folder), board, slots).map_err(explain)?;
-    for image in &images {
-        check_product(image, board).map_err(|why| explain(format!("Error in {folder}: {why}")))?;
-    }
+    let images = read_firmware(Path::new(&folder), board, flags::value(matches, "chip"))?;
     output_file::check(out, "a release", |bytes| Ticket::read(bytes).is_some())?;
     let file = file(&key, board, release, &next_key, &images);
     files::write_public(out, &file)?;
@@ -107,8 +98,47 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     Ok(())
 }
 
+/// Creates the flag `-next-key`.
+pub fn next_key_flag() -> Arg {
+    flags::text("next-key", "file", {
+        "The key that replaces the everyday key of boards that keep the release: the file of its private key, or the text of \
+         the public key."
+    })
+}
+
+/// Reads that flag. Zeros stand for no key.
+pub fn next_key(matches: &ArgMatches, files: &mut Files<'_>) -> Result<[u8; 32], String> {
+    let key = flags::value(matches, "next-key").map(|text| key::public(text, files)).transpose();
+    Ok(key.map_err(|why| format!("-next-key: {why}"))?.unwrap_or_default())
+}
+
+/// Reads the value of `-release`.
+pub fn number(text: &str) -> Result<u32, &'static str> {
+    text.parse().ok().filter(|release| *release > 0).ok_or("-release: a number from 1 to 4294967295 is needed")
+}
+
+/// Returns the images of the firmware for `board`. `given` is its folder, or the ELF file for the first slot.
+///
+/// # Errors
+/// It is not the firmware of that board for two slots, or its chip is unknown.
+pub fn read_firmware(given: &Path, board: &str, chip: Option<&str>) -> Result<Vec<Vec<u8>>, String> {
+    firmware::check_name(board)?;
+    let explain = |why: String| firmware_in_c(given, board).unwrap_or(why);
+    let images = match slots(board, chip) {
+        Ok(slots) => images(given, board, slots),
+        Err(why) if chip.is_some() => return Err(why),
+        // The addresses in a product's firmware only fit one chip.
+        Err(why) => CHIPS.iter().find_map(|(_, slots)| images(given, board, *slots).ok()).ok_or(why),
+    };
+    let images = images.map_err(explain)?;
+    for image in &images {
+        check_product(image, board).map_err(|why| explain(format!("Error in {}: {why}", given.display())))?;
+    }
+    Ok(images)
+}
+
 /// Returns why firmware cannot be signed if it is written in C. `given` is its file, or the folder that it was built into.
-fn firmware_in_c(given: &Path, board: &str) -> Option<String> {
+pub fn firmware_in_c(given: &Path, board: &str) -> Option<String> {
     /// A symbol that such firmware has, and what it shows.
     const SIGNS: [(&str, &str); 2] =
         [("lictor_poll", "uses the library for C"), ("app_main", "was built with ESP-IDF")];
@@ -181,7 +211,7 @@ impl<'a> Release<'a> {
     /// # Errors
     /// It is none, or it is damaged.
     pub fn read(bytes: &'a [u8]) -> Result<Self, &'static str> {
-        let ticket = Ticket::read(bytes).ok_or("it is not a release from `device sign`")?;
+        let ticket = Ticket::read(bytes).ok_or("it is not a release from `device sign`, and no ELF file")?;
         let release = Release { ticket, images: &bytes[Ticket::LEN..] };
         let is_whole = release.images().count() == ticket.images()
             && release.images().enumerate().all(|(slot, image)| describe(image) == ticket.image(slot));
@@ -205,27 +235,29 @@ fn describe(image: &[u8]) -> Image {
     Image { len: image.len() as u32, hash }
 }
 
-/// The images of the firmware in `folder`.
-fn images(folder: &Path, board: &str, slots: Slots) -> Result<Vec<Vec<u8>>, String> {
+/// The images of the firmware in the `given` folder, or of the one whose file for the first slot is `given`.
+fn images(given: &Path, board: &str, slots: Slots) -> Result<Vec<Vec<u8>>, String> {
     fn convert(path: &Path, image: impl Fn(&[u8]) -> Result<Vec<u8>, String>) -> Result<Vec<u8>, String> {
         firmware::read(path)
             .and_then(|program| image(&program))
             .map_err(|why| format!("Error in {}: {why}", path.display()))
     }
+    // Cargo names a program without an extension.
+    let by_cargo = if given.is_file() { given.to_owned() } else { given.join(board) };
     match slots {
         Slots::Fixed(layout, flash) => {
-            let by_cargo = [folder.join(board), folder.join(format!("{board}-second"))];
-            let paths = paths(folder, board, ["elf", "second.elf"], Some(by_cargo))?;
+            let mut second = by_cargo.clone().into_os_string();
+            second.push("-second");
+            let paths = paths(given, board, ["elf", "second.elf"], Some([by_cargo, second.into()]))?;
             firmware::check_same_build(&paths)?;
             let paths = paths.into_iter().zip(layout.slots);
             paths.map(|(path, slot)| convert(&path, |program| image(program, flash + slot, layout.slot_len))).collect()
         }
         Slots::Mapped(chip) => {
-            let by_cargo = folder.join(board);
-            let path = if by_cargo.is_file() {
+            let path = if by_cargo.is_file() && by_cargo.extension().is_none() {
                 by_cargo
             } else {
-                let [path, table] = paths(folder, board, ["elf", "partitions.csv"], None)?;
+                let [path, table] = paths(given, board, ["elf", "partitions.csv"], None)?;
                 // Firmware for one slot would never give way to the old release, nor load another one.
                 if !firmware::has_slots(&table)? {
                     return Err(format!("Error in {}: this firmware was not built for two slots", table.display()));
@@ -237,11 +269,15 @@ fn images(folder: &Path, board: &str, slots: Slots) -> Result<Vec<Vec<u8>>, Stri
     }
 }
 
-/// The files of a firmware, whose names have these `ends`. A folder is that of one board, or has prebuilt firmware for all, or
-/// the files that cargo builds for a product.
-fn paths(folder: &Path, board: &str, ends: [&str; 2], by_cargo: Option<[PathBuf; 2]>) -> Result<[PathBuf; 2], String> {
-    let named = |name: &str| ends.map(|end| folder.join(format!("{name}.{end}")));
-    let mut all = [named("default"), named(board)].into_iter().chain(by_cargo);
+/// The files of a firmware, whose names have these `ends`. `given` is the first of them, or a folder. A folder is that of one
+/// board, or has prebuilt firmware for all, or the files that cargo builds for a product.
+fn paths(given: &Path, board: &str, ends: [&str; 2], by_cargo: Option<[PathBuf; 2]>) -> Result<[PathBuf; 2], String> {
+    let named = |name: &str| ends.map(|end| given.join(format!("{name}.{end}")));
+    let candidates = match given.is_file() {
+        true => vec![[given.to_owned(), given.with_extension(ends[1])]],
+        false => vec![named("default"), named(board)],
+    };
+    let mut all = candidates.into_iter().chain(by_cargo);
     all.find(|paths| paths.iter().all(|path| path.is_file())).ok_or_else(|| {
         let advice = match BOARDS.iter().any(|(name, _)| *name == board) {
             true => format!("`cargo xtask firmware build {board}` prints the path of a file in the right directory"),
@@ -249,7 +285,7 @@ fn paths(folder: &Path, board: &str, ends: [&str; 2], by_cargo: Option<[PathBuf;
                 "pass the directory target/TARGET/release, in which `cargo build --release` writes the program {board}"
             ),
         };
-        format!("{} has no firmware for both slots of the {board}: {advice}", folder.display())
+        format!("{} has no firmware for both slots of the {board}: {advice}", given.display())
     })
 }
 
@@ -285,7 +321,7 @@ fn fitting(image: Vec<u8>, most: u32) -> Result<Vec<u8>, String> {
 }
 
 /// The release: its ticket, with a signature, and its images.
-fn file(key: &Ed25519KeyPair, board: &str, release: u32, next_key: &[u8; 32], images: &[Vec<u8>]) -> Vec<u8> {
+pub fn file(key: &Ed25519KeyPair, board: &str, release: u32, next_key: &[u8; 32], images: &[Vec<u8>]) -> Vec<u8> {
     let described: Vec<Image> = images.iter().map(|image| describe(image)).collect();
     let format = images.iter().map(|image| format_read_by(image)).min().unwrap_or(BASE_FORMAT);
     let ticket = Ticket::encode_with_format(board, release, next_key, &described, format);

@@ -1,19 +1,22 @@
-//! The flags that `device update` and `device configure` share: groups, times, and what may change.
+//! The flags of the commands that work in groups: groups, times, and what may change.
 
 use std::time::Duration;
 
 use agent_base::go_duration::parse_duration;
 use agent_rollout::{Goal, Limits, Most, Plan};
-use clap::{ArgMatches, Command};
+use clap::{Arg, ArgMatches};
 
 use crate::cli::flags;
 
 /// Longest trial for which a board waits.
 const MAX_WATCH: Duration = Duration::from_secs(480);
 
-/// Adds the flags. `watch` is the help of that flag.
-pub fn add(command: Command, watch: &'static str) -> Command {
-    flags::http_and_server(command).args([
+/// The names of the [`flags()`].
+pub const NAMES: [&str; 7] = ["canary", "most", "watch", "pause", "tolerate", "ignore", "dry-run"];
+
+/// Creates the flags. `watch` is the help of that flag.
+pub fn flags(watch: &'static str) -> [Arg; 7] {
+    [
         flags::text("canary", "count", "Boards in the first group. The default is 1."),
         flags::text(
             "most",
@@ -29,7 +32,7 @@ pub fn add(command: Command, watch: &'static str) -> Command {
             "A service or check that may be missing or worse than before. May be given several times."
         }),
         flags::switch("dry-run", "Print the groups and the boards that would be left out, and change nothing."),
-    ])
+    ]
 }
 
 /// Reads the flags. `watch` is the default of that flag.

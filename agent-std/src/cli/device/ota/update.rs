@@ -2,30 +2,38 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
     time::Duration,
 };
 
 use agent_base::{model::NodeInfo, site};
 use agent_embedded::{
     report::BOARD,
-    update::{Manifest, Order},
+    update::{Manifest, Order, RELEASE},
 };
 use agent_health::NodeKind;
-use agent_rollout::{Baseline, Boards, Goal, Plan, Rollout, Summary, Wanted};
+use agent_rollout::{Baseline, Board, Boards, Goal, Plan, Rollout, Summary, Wanted};
 use clap::ArgMatches;
 use tokio::time::sleep;
 
 use super::{
     fleet,
+    next_release::{self, Unsigned},
     orders::{self, Cluster, Job, NoLock},
     releases::{self, Upload},
+    rotations,
     sign::Release,
     stages,
 };
 use crate::cli::{
     CommandKind, Spec,
-    client::{Client, ClientError},
+    client::ClientError,
     context::{Context, Failure, Outcome, single},
+    device::{
+        cluster::signing_key::SigningKey,
+        error::Error,
+        record::{access::Access, keys},
+    },
     files::Files,
     flags,
     health::Snapshot,
@@ -34,9 +42,11 @@ use crate::cli::{
 pub(crate) const SPEC: Spec = Spec {
     path: "device update",
     synopsis: "Updates the firmware of boards over the network (OTA)",
-    usage: "[options] [FILE]",
-    about: "Rolls out the release in FILE, from `{cmd} device sign`, to all boards of its kind: first to one, then to \
-            two, four and so on. A board keeps the release only if it is a member, and all its services and checks \
+    usage: "[options] [FIRMWARE | FILE]",
+    about: "Signs FIRMWARE with the cluster's key and the next release number, and rolls it out to all boards of its kind: first \
+            to one, then to two, four and so on. FIRMWARE is the ELF file, or the directory that it was built into. A FILE from \
+            `{cmd} device sign` is signed already.\n\n\
+            A board keeps the release only if it is a member, and all its services and checks \
             are there and no worse than before. Otherwise it rolls back. Boards that have kept it are watched until \
             the end: if one gets worse or crashes, the rollout stops.\n\n\
             If this command is stopped, boards on trial roll back as well. Start it again, and it continues.\n\n\
@@ -44,20 +54,23 @@ pub(crate) const SPEC: Spec = Spec {
             shows boards that lag behind it, and -follow updates them.\n\n\
             The exit code is 0 if all boards have the release, and 1 if not. Then a line for each other board says \
             why.\n\n\
-            $ {cmd} device update pico-w-17.update\n\
+            $ {cmd} device update target/firmware/pico-w\n\
+            $ {cmd} device update /usr/share/lictor/firmware\n\
             $ {cmd} device update -dry-run -pause=2h pico-w-17.update\n\
             $ {cmd} device update -follow",
     kind: CommandKind::Leaf {
         flags: |command| {
-            stages::add(command, "How long a board must be healthy before it keeps the release. The default is 60s.").args([
-                flags::text("cluster", "directory", "Use the management token in this directory from `cluster create`."),
+            let stages =
+                stages::flags("How long a board must be healthy before it keeps the release. The default is 60s.");
+            flags::http_and_server(command).args(stages).args(next_release::flags()).args([
+                flags::text("cluster", "directory", "Use the management token and the signing key in this directory from `cluster create`."),
                 flags::list("node", "name", {
                     "Only update this board, even if its release has a higher number. May be given several times."
                 }),
                 flags::list("node-meta", "key=value", "Only update boards with this metadata. May be given several times."),
                 flags::text("site", "name", "Only update the boards of this site."),
                 flags::switch("follow", {
-                    "Keep running, and update boards as they return, until a rollout stops. Without FILE, bring each kind of \
+                    "Keep running, and update boards as they return, until a rollout stops. Without an argument, bring each kind of \
                      board its wanted release."
                 }),
             ])
@@ -103,12 +116,25 @@ struct Update {
     manifest: [u8; Manifest::LEN],
     selection: Selection,
     plan: Plan,
+    directory: Option<PathBuf>,
+}
+
+/// What the user has asked for, whichever the release is.
+struct Request<'a> {
+    selection: Selection,
+    plan: Plan,
+    /// The cluster directory, whose records get the next key of a release.
+    directory: Option<&'a Path>,
 }
 
 impl Update {
-    fn new(manifest: Manifest<'_>, selection: &Selection, plan: &Plan) -> Self {
-        let plan = Plan { goal: Goal::Release(manifest.release()), ..plan.clone() };
-        Update { manifest: *manifest.bytes(), selection: selection.clone(), plan }
+    fn new(manifest: Manifest<'_>, request: &Request<'_>) -> Self {
+        Update {
+            manifest: *manifest.bytes(),
+            selection: request.selection.clone(),
+            plan: Plan { goal: Goal::Release(manifest.release()), ..request.plan.clone() },
+            directory: request.directory.map(Path::to_owned),
+        }
     }
 
     fn manifest(&self) -> Manifest<'_> {
@@ -165,7 +191,22 @@ impl Update {
             concluded.await.map_err(failed)?;
         }
         cluster.unlock().await;
+        if summary.done > 0 && self.selection.is_all() {
+            self.warn_of_signing_key(context);
+        }
         Ok(summary)
+    }
+
+    /// Says so if the release has brought another key than the one that new boards get.
+    fn warn_of_signing_key(&self, context: &mut Context<'_>) {
+        let Some((next, directory)) = rotations::next_key(&self.manifest).zip(self.directory.as_ref()) else { return };
+        if SigningKey::read(directory).is_ok_and(|key| key.is_some_and(|key| key.public != next)) {
+            context.complain(&format!(
+                "Warning: the cluster's signing key is not the one that these boards have now. To make it that, pass the next \
+                 key to `{} device key -use`",
+                context.product.command()
+            ));
+        }
     }
 }
 
@@ -188,13 +229,20 @@ impl Job for Update {
     fn order(&self, _: &str, attempt: u32, keep: bool) -> Vec<u8> {
         Order { keep, attempt, ticket: self.manifest() }.encode().to_vec()
     }
+
+    fn note_kept(&self, name: &str, board: &Board) -> Result<(), Error> {
+        match (&self.directory, &board.metadata, rotations::next_key(&self.manifest)) {
+            (Some(directory), Some(metadata), Some(next)) => keys::note_rotation(directory, name, metadata, next),
+            _ => Ok(()),
+        }
+    }
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let (args, follows) = (flags::values(matches, "args"), flags::is_on(matches, "follow"));
-    let path = if follows && args.is_empty() { None } else { Some(single(&args, "Missing FILE argument")?) };
+    let path = if follows && args.is_empty() { None } else { Some(single(&args, "Missing FIRMWARE argument")?) };
     if follows && flags::is_on(matches, "dry-run") {
-        return Err(Failure::Usage("-dry-run needs a FILE, and no -follow.".to_owned()));
+        return Err(Failure::Usage("-dry-run needs FIRMWARE, and no -follow.".to_owned()));
     }
     let (names, meta) = (flags::values(matches, "node").into_iter().collect(), flags::node_meta(matches)?);
     let site = flags::site(matches)?.unwrap_or_default();
@@ -202,16 +250,29 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut plan = stages::plan(matches, Goal::Release(0), "60s")?;
     plan.is_by_name = !selection.names.is_empty();
     plan.is_selection = !selection.is_all();
-    let bytes = path.as_ref().map(|path| Files::new(context.input).up_to(path, MOST)).transpose()?;
-    let release = bytes.as_deref().map(Release::read).transpose();
-    let release = release.map_err(|why| format!("Error in {}: {why}", path.unwrap_or_default()))?;
-    let client = Client::for_cluster(context, matches)?;
+    let firmware = path.as_deref().filter(|path| next_release::is_firmware(path));
+    let mut bytes = None;
+    if firmware.is_none() {
+        if let Some(path) = &path {
+            let read = bytes.insert(Files::new(context.input).up_to(path, MOST)?);
+            Release::read(read).map_err(|why| format!("Error in {path}: {why}"))?;
+        }
+        let for_signing = next_release::flags();
+        let for_signing: Vec<&str> = for_signing.iter().map(|flag| flag.get_id().as_str()).collect();
+        flags::refuse(matches, &for_signing, "is only for firmware that is not signed yet")?;
+    }
+    let access = Access::optional(context, matches)?;
+    let request = Request { selection, plan, directory: access.directory.as_deref() };
+    let unsigned = firmware.map(|path| Unsigned::read(context, matches, path, request.directory)).transpose()?;
     let interrupted = if follows { Ok(()) } else { Err("Interrupted before any order was given".into()) };
-    orders::with_cluster(&client, interrupted, async |cluster| {
+    orders::with_cluster(&access.client, interrupted, async |cluster| {
         let snapshot = cluster.whole_snapshot().await?;
+        if let Some(unsigned) = &unsigned {
+            bytes = Some(sign(context, cluster, &snapshot, unsigned, request.selection.clone()).await?);
+        }
         let mut followed = BTreeMap::new();
-        if let Some(release) = release {
-            let mut update = Update::new(release.ticket, &selection, &plan);
+        if let Some(release) = bytes.as_deref().map(Release::read).transpose()? {
+            let mut update = Update::new(release.ticket, &request);
             let mut rollout = Rollout::new(update.plan.clone());
             warn(context, matches, &update.select(&snapshot)?, &update);
             if flags::is_on(matches, "dry-run") {
@@ -219,10 +280,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
                 return cluster.preview(context, &mut update, &mut rollout).await;
             }
             cluster.lock_or_fail(context, &update).await?;
-            let stored = compare(cluster, release, &update).await?.write(cluster).await;
-            stored.map_err(|error| {
-                format!("Error storing the release, which needs write access to lictor/firmware/: {error}")
-            })?;
+            store(cluster, release, &update).await?;
             let summary = update.round(context, cluster, &mut rollout).await?;
             if !follows {
                 return orders::report(context, &summary);
@@ -230,8 +288,38 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             report_round(context, &summary, &rollout)?;
             followed.insert(release.ticket.board().to_owned(), (update, rollout));
         }
-        follow(context, cluster, followed, &selection, &plan).await
+        follow(context, cluster, followed, &request).await
     })
+}
+
+/// Returns the release of firmware that is not signed yet.
+async fn sign(
+    context: &mut Context<'_>,
+    cluster: &Cluster,
+    snapshot: &Snapshot,
+    unsigned: &Unsigned,
+    mut selection: Selection,
+) -> Result<Vec<u8>, String> {
+    let selected = snapshot.nodes.iter().filter(|node| fleet::meta(node, RELEASE).is_some() && selection.has(node));
+    let kind = unsigned.board(&selected.filter_map(|node| fleet::meta(node, BOARD)).collect())?;
+    let bytes = unsigned.sign(cluster, &kind, &Update::of_kind(&kind, snapshot, |_| true)).await?;
+    context.say(&format!("This firmware is release {} for {kind}", Release::read(&bytes)?.ticket.release()));
+    Ok(bytes)
+}
+
+/// Writes a release to the store. The command must have the lock.
+async fn store(cluster: &mut Cluster, release: Release<'_>, update: &Update) -> Result<(), String> {
+    let failed = |error| format!("Error storing the release, which needs write access to lictor/firmware/: {error}");
+    compare(cluster, release, update).await?.write(cluster).await.map_err(failed)?;
+    let manifest = release.ticket;
+    if manifest.next_key().is_some() {
+        let key = rotations::store_key(manifest, update.plan.is_selection);
+        cluster
+            .write(&[orders::set(&key, manifest.bytes())])
+            .await
+            .map_err(|error| format!("Error writing {key}: {error}"))?;
+    }
+    Ok(())
 }
 
 /// Compares a release with the store and with the boards.
@@ -271,8 +359,7 @@ async fn follow(
     context: &mut Context<'_>,
     cluster: &mut Cluster,
     mut followed: BTreeMap<String, (Update, Rollout)>,
-    selection: &Selection,
-    plan: &Plan,
+    request: &Request<'_>,
 ) -> Outcome {
     let (only, mut is_failing, mut is_first) = (followed.keys().next().cloned(), false, true);
     if only.is_some() {
@@ -305,7 +392,7 @@ async fn follow(
                 manifest.ok_or_else(|| format!("The key {}{kind} is damaged: delete it", Wanted::prefix()))?;
             let is_next = |own: u32| if only.is_some() { wanted.release > own } else { wanted.release != own };
             if followed.get(kind).is_none_or(|(update, _)| is_next(update.manifest().release())) {
-                let mut update = Update::new(manifest, selection, plan);
+                let mut update = Update::new(manifest, request);
                 update.plan.ignored.extend(wanted.ignored.iter().cloned());
                 context.say(&format!("Waiting for boards of the kind {kind} that lack {}", update.plan.goal));
                 let rollout = Rollout::new(update.plan.clone());
@@ -314,13 +401,13 @@ async fn follow(
         }
         if followed.is_empty() {
             return Err(format!(
-                "No release is wanted: run `device update FILE` for all boards of a kind first. The token must be able to read {}",
+                "No release is wanted: run `device update FIRMWARE` for all boards of a kind first. The token must be able to read {}",
                 Wanted::prefix()
             )
             .into());
         }
         let mut selects_none = || followed.values_mut().all(|(update, _)| update.boards(&snapshot).is_empty());
-        if std::mem::take(&mut is_first) && !selection.is_all() && selects_none() {
+        if std::mem::take(&mut is_first) && !request.selection.is_all() && selects_none() {
             return Err(
                 "-node and -node-meta select no board with a wanted release. `device list` shows all boards".into()
             );

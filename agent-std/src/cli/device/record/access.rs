@@ -45,7 +45,7 @@ impl Access {
     /// Like [`Access::optional`], for a command that has its client. A token file may be a pipe, which can only be read once.
     pub fn with_client(context: &Context<'_>, matches: &ArgMatches, client: Client) -> Result<Self, Error> {
         let given = flags::cluster(context, matches)?;
-        if let Some(datacenter) = flags::value(matches, "datacenter").filter(|name| !name.is_empty())
+        if let Some(datacenter) = flags::optional(matches, "datacenter").filter(|name| !name.is_empty())
             && !client.members()?.iter().any(|member| member.is_in(Some(datacenter)))
         {
             return Ok(Access { client, directory: None });

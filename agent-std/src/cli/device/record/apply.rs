@@ -8,6 +8,7 @@ use agent_health::{NodeKind, remote::REVOKED_KEYS};
 use serde_json::json;
 
 use super::{
+    pending::Stage,
     registry::{Board, Registry, Standing},
     revision::{KEYS, Stamp},
 };
@@ -122,6 +123,7 @@ impl Registry {
         if record.is_admitted() && has_other_rights {
             record.revision.advance();
         }
+        record.note_replaced(stored);
         store.write(record)?;
         stored.clone_from(record);
         Ok(())
@@ -137,7 +139,9 @@ impl Registry {
         // A member without a node may be dead already, and the leader would never register it.
         let is_unlisted = !nodes.has_node(name) || nodes.is_new(name) || is_pruned;
         if nodes.can_expect() && (has_new_hardware || is_unlisted && record.settings.is_some()) {
-            let mut meta = record.settings.as_ref().map(|settings| settings.node_meta.clone()).unwrap_or_default();
+            let awaited = record.pending.as_ref().filter(|pending| pending.stage == Stage::AWAITED);
+            let settings = awaited.map(|pending| &pending.settings).or(record.settings.as_ref());
+            let mut meta = settings.map(|settings| settings.node_meta.clone()).unwrap_or_default();
             // The leader only removes a label when the board joins. Until then, it would pass for a site.
             if self.has_sites() {
                 meta.remove(META);

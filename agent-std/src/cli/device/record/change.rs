@@ -6,10 +6,13 @@
 //! ```
 //!
 //! Only `commit` revokes a token that existed before, or moves one to another site. So a command that fails or is
-//! killed locks no board out.
+//! killed locks no board out. The settings are [pending](super::pending) until the board has confirmed them.
+
+use agent_core::agent::START_KEY;
 
 use super::{
     Record, State,
+    pending::{Pending, Stage},
     registry::{Board, Registry, Standing},
 };
 use crate::cli::{
@@ -48,9 +51,48 @@ pub struct Change {
     /// The token in the image.
     pub secret: String,
     pub image: Vec<u8>,
+    /// The [hash](super::values::short_hash) of the image.
+    pub hash: String,
+    /// Whether the image includes the settings that were pending.
+    pub has_pending: bool,
+}
+
+/// What has become of the image of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// It is in a file.
+    Written,
+    /// It is in the flash of the board, which has not joined.
+    Flashed,
+    /// The board runs with it.
+    Confirmed,
 }
 
 impl Change {
+    /// Whether the board has confirmed all that the image has.
+    pub fn is_needless(&self) -> bool {
+        let Change { before, planned, .. } = self;
+        let has_doubts = before.state != State::InService || before.pending.is_some() || planned.is_rotating();
+        let has_same_rights = planned.site == before.site && planned.rules == before.rules;
+        !has_doubts && has_same_rights && planned.has_settings_of(before) && planned.seeds == before.seeds
+    }
+
+    /// Notes that the board has rolled the image back, or has refused it. A reversal then discards its settings, also if they
+    /// were pending before. `has_other_token`: the board is certain not to have the image's token, so that goes too.
+    pub fn reject(&mut self, has_other_token: bool) {
+        if has_other_token {
+            self.before.rotated.take_if(|rotated| *rotated == self.secret);
+        }
+        if self.has_pending || self.before.is_pending(&self.hash) {
+            self.before.pending = None;
+        }
+    }
+
+    fn pending(&self, stage: Stage) -> Option<Pending> {
+        let Record { settings, wifi_password, seeds, .. } = self.planned.clone();
+        Some(Pending { settings: settings?, wifi_password, seeds, image: self.hash.clone(), stage })
+    }
+
     /// For a repeated addition of the same hardware, whose node and member need not make room for it.
     pub fn keep_hardware(&mut self) {
         self.planned.revision.hardware.clone_from(&self.before.revision.hardware);
@@ -60,32 +102,46 @@ impl Change {
 impl Registry {
     /// Writes what the board needs as soon as it has the image. New hardware needs nothing before the commit.
     pub fn begin(&mut self, change: &mut Change) -> Result<(), Error> {
+        let pending = change.pending(Stage::Sent);
         let Change { board, before, planned, intent, .. } = change;
         match intent {
-            Intent::Add => board.record.clone_from(planned),
-            Intent::Set | Intent::Rotate => board.record = Record { site: before.site.clone(), ..planned.clone() },
+            Intent::Add => {
+                board.record.clone_from(planned);
+                if !planned.has_settings_of(before) {
+                    board.record.revision.settings = Some(board.record.revision.advance());
+                }
+            }
+            Intent::Set | Intent::Rotate => {
+                let Record { rotated, rules, .. } = planned.clone();
+                board.record = Record { rotated, rules, pending, ..before.clone() };
+            }
             Intent::Replace | Intent::ReplaceLive if before.state == State::Absent => return Ok(()),
             Intent::Replace | Intent::ReplaceLive => return self.save_followed(board),
-        }
-        if !planned.has_settings_of(before) {
-            board.record.revision.settings = Some(board.record.revision.advance());
         }
         self.save(board)
     }
 
-    /// Runs a slow `delivery`, during which other commands can change other boards, or remove this one.
-    pub fn during<T>(&mut self, change: &mut Change, delivery: impl FnOnce() -> T) -> Result<T, Error> {
-        let name = change.board.record.name.clone();
-        let reservation = self.store.as_mut().map(|store| store.reserve(&name)).transpose()?;
+    /// Runs a slow `delivery`, during which other commands can change other boards, or remove these. Call [`Registry::resume`]
+    /// for each board afterwards.
+    pub fn during<T>(&mut self, names: &[&str], delivery: impl FnOnce() -> T) -> Result<T, Error> {
+        let reservation = self.store.as_mut().map(|store| store.reserve(names)).transpose()?;
         let result = delivery();
-        *self = Registry::lock(&self.access).map_err(Error::unfinished(&name))?;
+        let fresh = Registry::lock(&self.access).map_err(Error::unfinished(&names.join(", ")))?;
+        *self = Registry { given_key: self.given_key, ..fresh };
         drop(reservation);
-        change.board = self.board(&name).map_err(Error::unfinished(&name))?;
         Ok(result)
     }
 
+    /// Reads the board of a change again, after [`Registry::during`].
+    pub fn resume(&mut self, change: &mut Change) -> Result<(), Error> {
+        let name = &change.planned.name;
+        change.board = self.board(name).map_err(Error::unfinished(name))?;
+        Ok(())
+    }
+
     /// Ends a change whose image was delivered.
-    pub fn commit(&mut self, context: &mut Context<'_>, change: &mut Change) -> Result<(), Error> {
+    pub fn commit(&mut self, context: &mut Context<'_>, change: &mut Change, delivery: Delivery) -> Result<(), Error> {
+        let pending = change.pending(Stage::Written);
         let Change { board, before, planned, intent, secret, .. } = change;
         let name = board.record.name.clone();
         let is_wanted = if intent.is_replacement() {
@@ -107,17 +163,26 @@ impl Registry {
             board.valid_tokens().any(|token| board_acls::has_rights_besides(token, board.policy.as_ref()));
         if intent.is_replacement() {
             board.keep_only(secret);
-            if !board.record.has_settings_of(planned) {
-                board.record.revision.settings = Some(board.record.revision.advance());
-            }
-            board.record.copy_settings(planned);
             board.record.change_rules(before, planned);
             // A running board with a token that was made by hand may get the image over the air, which needs its node.
             if before.state != State::Absent || !may_run {
                 board.record.revision.hardware = Some(board.record.revision.advance());
             }
         }
-        board.record.state = State::InService;
+        if delivery == Delivery::Confirmed {
+            board.confirm(secret);
+        }
+        if delivery != Delivery::Written {
+            board.record.hardware.clone_from(&planned.hardware);
+        }
+        if *intent != Intent::Add {
+            board.record.pending = pending;
+            self.note_delivery(&mut board.record, before, *intent, delivery);
+        }
+        // It stays unknown which settings the board has got from an interrupted command of version 0.4.0.
+        if board.record.state != State::Changing || board.record.pending.is_none() {
+            board.record.state = State::InService;
+        }
         self.save(board).map_err(Error::unfinished(&name))?;
         if board.standing == Standing::Lost {
             return Err(Error::Lost(name));
@@ -154,9 +219,38 @@ impl Registry {
         Ok(())
     }
 
+    /// Moves the pending settings of a board on, as far as their `delivery` shows.
+    fn note_delivery(&self, record: &mut Record, before: &Record, intent: Intent, delivery: Delivery) {
+        let has_never_joined = self.nodes.is_new(&record.name);
+        let awaits_spare = before.pending.as_ref().is_some_and(|pending| pending.stage == Stage::AWAITED);
+        let changed = record.pending_names();
+        match delivery {
+            Delivery::Confirmed => return record.confirm_pending(),
+            _ if has_never_joined || awaits_spare || intent.is_replacement() => record.install_pending(None),
+            Delivery::Flashed => {
+                let start = self.nodes.meta(&record.name, START_KEY).unwrap_or_default();
+                record.install_pending(Some(start.to_owned()));
+            }
+            Delivery::Written => {
+                // A copy of the confirmed settings does not cancel an image that waits for `device configure`.
+                let waits = |pending: &Pending| pending.stage == Stage::Written;
+                if changed.is_empty() && before.pending.as_ref().is_some_and(waits) {
+                    record.pending.clone_from(&before.pending);
+                }
+                return;
+            }
+        }
+        // Nothing is confirmed that the image could displace. But a conversion drops the heartbeat and the seeds, and `device
+        // provision` converts a board whose -remote was forgotten.
+        let is_conversion = changed.iter().any(|name| name == "remote");
+        if record.current_settings().is_none() || has_never_joined && !is_conversion {
+            record.confirm_pending();
+        }
+    }
+
     /// Takes back changes that have begun, and whose images no board runs with. Returns the error for the user.
     pub fn revert(&mut self, changes: &[Change], cause: Error) -> Error {
-        match self.refresh().and_then(|()| changes.iter().try_for_each(|change| self.revert_one(change))) {
+        match self.refresh().and_then(|()| changes.iter().try_for_each(|change| self.take_back(change))) {
             Ok(()) => cause,
             Err(reversal) => Error::NotReverted { cause: cause.into(), reversal: reversal.into() },
         }
@@ -191,8 +285,8 @@ impl Registry {
         }
     }
 
-    /// What others have changed in the meantime stays.
-    fn revert_one(&mut self, Change { before, planned, intent, secret, .. }: &Change) -> Result<(), Error> {
+    /// Takes back one change, for a registry that is up to date. What others have changed in the meantime stays.
+    pub fn take_back(&mut self, Change { before, planned, intent, secret, hash, .. }: &Change) -> Result<(), Error> {
         let mut board = self.board(&before.name)?;
         let record = &mut board.record;
         // The change has never reached the record, or the board was removed since.
@@ -205,7 +299,9 @@ impl Registry {
         if *intent == Intent::Add && !before.is_admitted() {
             return self.discard(board, before);
         }
-        if record.has_settings_of(planned) {
+        if record.is_pending(hash) {
+            record.pending.clone_from(&before.pending);
+        } else if *intent == Intent::Add && record.has_settings_of(planned) {
             record.copy_settings(before);
             record.revision.settings.clone_from(&before.revision.settings);
             record.revision.advance();
@@ -240,6 +336,7 @@ impl Record {
     fn copy_settings(&mut self, from: &Record) {
         self.settings.clone_from(&from.settings);
         self.wifi_password.clone_from(&from.wifi_password);
+        self.seeds.clone_from(&from.seeds);
         self.has_outdated_settings = from.has_outdated_settings;
         self.hardware.clone_from(&from.hardware);
     }

@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value, json};
 
-use super::take_over::Image;
+use super::{Record, State, take_over::Image};
 use crate::cli::device::{
-    cluster::policy::Needs,
+    cluster::{policy::Needs, signing_key},
     error::Error,
     image::{
         node_meta,
@@ -13,11 +13,16 @@ use crate::cli::device::{
     },
 };
 
+/// The value of `-update-key` for a board without one.
+const NO_KEY: &str = "none";
+
 /// The changes, in the order in which they are applied.
 #[derive(Clone, Default)]
 pub struct Edit {
     /// Where the settings come from, for messages: a file, perhaps with a line.
     pub origin: Option<String>,
+    /// Whether the change starts from the pending settings.
+    pub has_pending: bool,
     /// An image of the board, whose settings replace all others.
     pub image: Option<Image>,
     /// Fields that get their defaults, or `node_meta.KEY`.
@@ -29,6 +34,7 @@ pub struct Edit {
     pub advertise: Option<String>,
     pub wifi: Option<String>,
     pub wifi_password: Option<String>,
+    /// Public keys, or [`NO_KEY`], or the word for the cluster's key.
     pub update_keys: Vec<String>,
     pub node_meta: Vec<(String, String)>,
     /// Whether metadata that is not named makes room for the named keys. Scripts for 0.3.0 rely on that.
@@ -55,7 +61,42 @@ impl Edit {
     pub fn names_settings(&self) -> bool {
         let texts = [&self.origin, &self.heartbeat, &self.advertise, &self.wifi, &self.wifi_password];
         let has_lists = !self.unset.is_empty() || !self.update_keys.is_empty() || !self.node_meta.is_empty();
-        texts.iter().any(|text| text.is_some()) || has_lists || self.remote.is_some()
+        texts.iter().any(|text| text.is_some()) || has_lists || self.remote.is_some() || self.has_pending
+    }
+
+    /// Whether it says which update keys the board is to have.
+    pub fn names_keys(&self) -> bool {
+        let is_unset = self.unset.iter().any(|name| name.replace('-', "_") == "update_keys");
+        !self.update_keys.is_empty() || self.fields.contains_key("update_keys") || self.image.is_some() || is_unset
+    }
+
+    /// Whether one of its update keys is the word for the cluster's.
+    pub fn has_cluster_key(&self) -> bool {
+        self.update_keys.iter().any(|key| key == signing_key::WORD)
+    }
+
+    /// Returns the value that a flag gives the setting with this name, such as `wifi` or `node_meta.room`.
+    pub fn flag_for(&self, name: &str) -> Option<String> {
+        match name {
+            "wifi" => self.wifi.clone(),
+            "remote" => self.remote.map(|is_remote| is_remote.to_string()),
+            "heartbeat" => self.heartbeat.clone(),
+            "update_keys" => (!self.update_keys.is_empty()).then(|| self.update_keys.join(",")),
+            _ => {
+                let key = name.strip_prefix("node_meta.")?;
+                self.node_meta.iter().rfind(|(own, _)| own == key).map(|(_, value)| value.clone())
+            }
+        }
+    }
+
+    /// Removes a field, or a key of one, such as `node_meta.room`.
+    pub fn remove_field(&mut self, name: &str) {
+        let Some((field, key)) = name.split_once('.') else { return drop(self.fields.remove(name)) };
+        remove(self.fields.get_mut(field), key);
+        // An empty object would clear the setting.
+        if self.fields.get(field) == Some(&json!({})) {
+            self.fields.remove(field);
+        }
     }
 
     /// Whether anything is named that only the servers must know.
@@ -67,6 +108,26 @@ impl Edit {
     pub fn mode(&self) -> Option<bool> {
         let by_unset = self.unset.iter().any(|name| name == "remote").then_some(false);
         self.remote.or_else(|| self.fields.get("remote")?.as_bool()).or(by_unset)
+    }
+
+    /// Refuses to change a board whose present settings are unknown, unless it names others to start from.
+    pub fn check_base(&self, record: &Record) -> Result<(), Error> {
+        let names_base = self.image.is_some() || self.has_pending && record.pending.is_some();
+        if record.state == State::Absent || record.current_settings().is_some() || names_base {
+            return Ok(());
+        }
+        Err(Error::UnknownSettings(record.name.clone()))
+    }
+
+    /// Refuses what only one board can have.
+    pub fn check_shared(&self) -> Result<(), Error> {
+        let has_address = self.fields.get("network").is_some_and(|network| network.get("address").is_some());
+        let own = ["name", "node_id", "advertise"].into_iter().find(|field| self.fields.contains_key(*field));
+        match own.or(has_address.then_some("network.address")) {
+            _ if self.image.is_some() => Err(self.invalid("an image is for one board")),
+            Some(field) => Err(self.invalid(format!("several boards cannot share {field}"))),
+            None => Ok(()),
+        }
     }
 
     /// Returns the changed settings.
@@ -98,7 +159,9 @@ impl Edit {
         after.heartbeat = self.heartbeat.clone().or(after.heartbeat);
         after.advertise = self.advertise.clone().or(after.advertise);
         after.wifi = self.wifi.clone().unwrap_or(after.wifi);
-        if !self.update_keys.is_empty() {
+        if self.update_keys == [NO_KEY] {
+            after.update_keys.clear();
+        } else if !self.update_keys.is_empty() {
             after.update_keys.clone_from(&self.update_keys);
         }
         after.node_meta.extend(self.node_meta.iter().cloned());

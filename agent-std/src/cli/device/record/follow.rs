@@ -68,7 +68,10 @@ impl Board {
             }
         }
         let own = &mut self.record.revision;
-        self.record.has_outdated_settings |= own.settings != theirs.settings;
+        if own.settings != theirs.settings {
+            self.record.has_outdated_settings = true;
+            self.record.pending = None;
+        }
         if own.hardware != theirs.hardware {
             self.record.hardware = None;
         }
@@ -93,6 +96,7 @@ impl Board {
             // An older version leaves no stamp when it replaces a board, or adds another one under this name.
             if record.revision == self.stored.revision {
                 record.has_outdated_settings = true;
+                record.pending = None;
                 if record.state == State::Removed {
                     *record = record.successor(&record.name);
                 }

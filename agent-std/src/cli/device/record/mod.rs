@@ -12,13 +12,17 @@ mod apply;
 pub(crate) mod change;
 pub(crate) mod edit;
 mod follow;
+pub(crate) mod keys;
 pub(crate) mod output;
+pub(crate) mod pending;
 mod plan;
 pub(crate) mod registry;
 pub(crate) mod restore;
 mod revision;
+pub(crate) mod seeds;
 pub(crate) mod store;
 pub(crate) mod take_over;
+pub(crate) mod values;
 
 use std::collections::BTreeSet;
 
@@ -26,7 +30,7 @@ use agent_base::text::hex;
 use agent_core::wire::channel::Keys;
 use serde::{Deserialize, Serialize};
 
-use self::revision::Revision;
+use self::{pending::Pending, revision::Revision};
 use super::{cable::model::Kind, image::settings::Input};
 
 /// The content of `board.json`. This is a stored format. It has secrets, so it has no `Debug`.
@@ -39,10 +43,19 @@ pub struct Record {
     pub site: Option<String>,
     /// The text of its policy.
     pub rules: String,
-    /// What the user has chosen, with the node ID. An image also gets the cluster's current gossip keys, and its seeds if
-    /// there are none here. `None`: another computer or an older version has made them.
+    /// What the board has confirmed, or its newest image until it has first joined. An image also gets the cluster's current
+    /// gossip keys, and its seeds if there are none here. `None`: another computer or an older version has made them.
     pub settings: Option<Input>,
     pub wifi_password: String,
+    /// The seeds that the board has got with these settings. They are empty if that is unknown.
+    #[serde(default)]
+    pub seeds: Vec<String>,
+    /// The settings of a later image, which the board has not confirmed.
+    #[serde(default)]
+    pub pending: Option<Pending>,
+    /// The digests of the [values](values::Values) that later commands have replaced.
+    #[serde(default)]
+    replaced: BTreeSet<String>,
     /// Whether another computer has changed the settings since.
     pub has_outdated_settings: bool,
     /// What it was flashed as. An emulator has this in its own directory.
@@ -65,7 +78,7 @@ pub enum State {
     Absent,
     /// The command that adds it has not ended. Repeating it keeps the token.
     Adding,
-    /// It is unknown whether the board has got these settings.
+    /// It is unknown whether the board has got these settings. Only format 1 has this, which had no pending settings.
     Changing,
     InService,
     Removed,
@@ -121,6 +134,7 @@ impl Record {
         Record {
             format: self.format,
             name: name.to_owned(),
+            replaced: self.replaced.clone(),
             revoked: self.revoked.clone(),
             revision: self.revision.clone(),
             ..Record::default()

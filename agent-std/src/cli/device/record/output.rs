@@ -40,6 +40,18 @@ pub fn write(context: &mut Context<'_>, registry: Option<&Registry>, images: &[(
     Ok(())
 }
 
+/// Says what the record of a board has as pending, after its image was written to a file.
+pub fn name_pending(context: &mut Context<'_>, record: &Record) {
+    let names = record.pending_names();
+    if !names.is_empty() {
+        context.say(&format!(
+            "These settings of {} are pending, and a later change only includes them with -pending: {}",
+            record.name,
+            names.join(", ")
+        ));
+    }
+}
+
 /// Replaces the image in a board's directory, if it has one.
 pub fn update_own_image(access: &Access, name: &str, image: &[u8]) -> Result<(), Error> {
     let path = access.directory.as_deref().map(|cluster| folder::board(cluster, name).join(BOARD_IMAGE));

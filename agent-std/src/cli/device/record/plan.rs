@@ -4,13 +4,15 @@ use agent_base::{
     site::{META, role_name},
     text::uuid,
 };
-use agent_embedded::update::RELEASE;
+use agent_embedded::{provision::Settings, update::RELEASE};
 
 use super::{
     Record, State,
     change::{Change, Intent},
     edit::Edit,
     registry::{Board, Registry, Standing},
+    take_over::Image,
+    values::short_hash,
 };
 use crate::cli::{
     context::Context,
@@ -79,9 +81,17 @@ impl Registry {
         edit: &Edit,
     ) -> Result<Change, Error> {
         self.check(&board, intent)?;
+        let is_new = intent == Intent::Add && !board.record.is_admitted();
+        let edit = &self.choose_keys(edit, is_new)?;
+        if intent != Intent::Add && !edit.names_keys() {
+            self.check_keys(context, &board, intent)?;
+        }
         board.warn_of_repairs(context, intent, edit);
         let before = board.record.clone();
         let secret = self.choose_token(name, &mut board, intent, edit)?;
+        if edit.has_pending {
+            board.record.take_pending();
+        }
         if let Some(image) = &edit.image {
             self.take_settings(&mut board.record, image)?;
         }
@@ -127,10 +137,41 @@ impl Registry {
                 settings.seeds.join(", ")
             ));
         }
+        if intent != Intent::Add && !edit.has_pending && edit.image.is_none() {
+            warn_of_pending(context, &before, record);
+        }
         self.check_site(&board)?;
         self.defaults()?.warn_of_servers(context)?;
-        let planned = std::mem::replace(&mut board.record, before.clone());
-        Ok(Change { board, before, planned, intent, secret, image })
+        let planned = Record { pending: None, ..std::mem::replace(&mut board.record, before.clone()) };
+        let (hash, has_pending) = (short_hash(&image), edit.has_pending);
+        Ok(Change { board, before, planned, intent, secret, image, hash, has_pending })
+    }
+
+    /// Whether an image has the settings of its board's record, or the pending ones.
+    pub fn is_current(&mut self, record: &Record, image: &Image) -> Result<bool, Error> {
+        if record.is_pending(&image.hash) || record.current_settings().is_none() {
+            return Ok(true);
+        }
+        Ok(short_hash(&self.edit_settings(&mut record.clone(), &Edit::default(), &image.secret)?) == image.hash)
+    }
+
+    /// Checks that the keys in the record are those that the board is to keep.
+    fn check_keys(&mut self, context: &mut Context<'_>, board: &Board, intent: Intent) -> Result<(), Error> {
+        let (name, keys) = (&board.record.name, board.record.update_keys());
+        if let Some(id) = board.unknown_key {
+            return Err(Error::UnknownUpdateKey { name: name.clone(), id });
+        }
+        if board.stored.current_settings().is_some()
+            && board.stored.pending.is_none()
+            && board.stored.update_keys() != keys
+        {
+            let keys: Vec<String> = keys.iter().map(ToString::to_string).collect();
+            context.say(&format!(
+                "{name} reports other update keys than its record had, and keeps them: {}",
+                keys.join(", ")
+            ));
+        }
+        if intent.is_replacement() { self.check_not_retired(&board.record) } else { Ok(()) }
     }
 
     /// Changes only the site and the rules, of which the board itself need not know.
@@ -173,7 +214,9 @@ impl Registry {
             }
         };
         let secret = token.get_or_insert_with(uuid).clone();
-        record.state = if intent == Intent::Add { State::Adding } else { State::Changing };
+        if intent == Intent::Add {
+            record.state = State::Adding;
+        }
         Ok(secret)
     }
 
@@ -206,6 +249,7 @@ impl Registry {
             kept => edit.invalid(format!("{why}. These stay, unless `device set -unset` removes them: {kept}")),
         })?;
         record.allow(edit.needs.clone(), Needs::of_settings(&before), Needs::of_settings(&settings));
+        record.seeds = Settings::decode(&image).iter().flat_map(|it| &it.seeds).map(ToString::to_string).collect();
         record.settings = Some(settings);
         record.has_outdated_settings = false;
         Ok(image)
@@ -239,6 +283,21 @@ impl Registry {
             }
         }
         Ok(())
+    }
+}
+
+/// Names the pending values that the `planned` record leaves out. The board may have been flashed with them.
+fn warn_of_pending(context: &mut Context<'_>, before: &Record, planned: &Record) {
+    let changed = planned.values().differences(&before.values());
+    let mut left_out = before.pending_names();
+    left_out.retain(|name| !changed.contains(name));
+    if !left_out.is_empty() {
+        context.complain(&format!(
+            "Warning: {} has not confirmed these pending settings, so this change leaves them out: {}. To include them, add \
+             -pending",
+            before.name,
+            left_out.join(", ")
+        ));
     }
 }
 

@@ -6,6 +6,7 @@ use agent_base::{
     model::{AclPolicy, AclToken, DirEntry},
     url::escape_path,
 };
+use agent_embedded::update::KeyId;
 use agent_health::remote::REVOKED_KEYS;
 
 use super::{
@@ -26,6 +27,7 @@ use crate::cli::{
             nodes::Nodes,
         },
         error::Error,
+        ota::{key::PublicKey, rotations::Rotations},
     },
 };
 
@@ -41,12 +43,18 @@ pub struct Registry {
     pub(super) roles: BTreeMap<String, String>,
     /// What boards take from the cluster, once it was needed.
     pub(super) defaults: Option<Defaults>,
+    /// The releases that have replaced a key, once they were needed.
+    pub(super) rotations: Option<Rotations>,
+    /// The key that the command signs with. A board may report it although its record lacks it.
+    pub given_key: Option<PublicKey>,
 }
 
 /// A record, and what the cluster has for it.
 pub struct Board {
     pub record: Record,
     pub standing: Standing,
+    /// An update key that the board reports, and that is known nowhere.
+    pub unknown_key: Option<KeyId>,
     /// The record as its file has it.
     pub(super) stored: Record,
     /// The tokens that the cluster has under its name, the newest first.
@@ -110,6 +118,8 @@ impl Registry {
             access: access.clone(),
             store,
             defaults: None,
+            rotations: None,
+            given_key: None,
         })
     }
 
@@ -132,6 +142,7 @@ impl Registry {
                 taken => taken?,
             }
         }
+        self.follow_keys(&mut board)?;
         Ok(board)
     }
 
@@ -146,6 +157,7 @@ impl Registry {
         let mut board = Board {
             record: stored.clone(),
             standing: Standing::Clear,
+            unknown_key: None,
             tokens: board_acls::read_tokens(&self.acls, client, name)?,
             policy: board_acls::read_policy(&self.acls, client, name)?,
             stored,
@@ -172,6 +184,9 @@ impl Registry {
             && !self.is_emulated(name)
         {
             board.record.state = State::InService;
+        }
+        if board.was_current {
+            board.record.follow_start(&self.nodes);
         }
         Ok(board)
     }
@@ -260,6 +275,15 @@ impl Board {
         }
         self.standing = Standing::Clear;
     }
+}
+
+/// Returns the names of the boards that have a stamp, in lower case. They may be from any copy of the directory.
+pub(super) fn stamped_names(client: &Client) -> Result<Vec<String>, Error> {
+    let keys: Vec<String> = match client.list(&format!("/v1/kv/{KEYS}"), &[("keys", "")]) {
+        Err(ClientError::Status { status: 403 | 404, .. }) => Vec::new(),
+        keys => keys.map_err(Error::request("reading", KEYS))?,
+    };
+    Ok(keys.iter().filter_map(|key| key.strip_prefix(KEYS)).map(str::to_owned).collect())
 }
 
 fn stamp_path(name: &str) -> String {

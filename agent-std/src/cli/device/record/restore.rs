@@ -9,16 +9,20 @@ use super::{
     State,
     access::Access,
     key_id,
-    registry::{Board, Registry, Standing},
+    registry::{Board, Registry, Standing, stamped_names},
     store::Store,
     take_over::{Additions, Image},
 };
 use crate::cli::{
+    client::text,
     cluster::folder,
     context::Context,
     device::{
         cable::emulated::Emulator,
-        cluster::policy::{self, Needs},
+        cluster::{
+            board_acls::{self, BoardAcls},
+            policy::{self, Needs},
+        },
         error::Error,
         image::site::{Recorded, Wanted},
     },
@@ -320,10 +324,53 @@ impl Restore {
     }
 }
 
-/// Writes into the records what only the cluster knows, before a snapshot replaces that.
-pub fn before_snapshot(context: &mut Context<'_>, access: &Access) {
-    let mut failures = Vec::new();
+/// The boards whose records are in another copy of the cluster directory, each with the accessor IDs of its tokens.
+#[derive(Default)]
+pub struct ForeignBoards(Vec<(String, Vec<String>)>);
+
+impl ForeignBoards {
+    /// `own` has the boards of this directory.
+    fn read(access: &Access, own: &Restore) -> Result<Self, Error> {
+        let mut names = if access.directory.is_some() { stamped_names(&access.client)? } else { Vec::new() };
+        names.retain(|name| !own.boards.contains_key(name));
+        if names.is_empty() {
+            return Ok(ForeignBoards::default());
+        }
+        let acls = board_acls::read(&access.client)?;
+        Ok(ForeignBoards(names.into_iter().map(|name| (name.clone(), accessors(&acls, &name))).collect()))
+    }
+
+    /// Names those whose tokens a restore has taken away. If the tokens cannot be read, that may be all of them.
+    pub fn name_locked_out(&self, context: &mut Context<'_>, access: &Access) {
+        if self.0.is_empty() {
+            return;
+        }
+        let acls = board_acls::read(&access.client).ok();
+        let is_locked_out = |(name, before): &&(String, Vec<String>)| {
+            let now = acls.as_ref().map(|acls| accessors(acls, name)).unwrap_or_default();
+            before.iter().any(|accessor| !now.contains(accessor))
+        };
+        let names: Vec<&str> = self.0.iter().filter(is_locked_out).map(|(name, _)| name.as_str()).collect();
+        if !names.is_empty() {
+            context.complain(&format!(
+                "Warning: the snapshot lacks the tokens of these boards, whose records are in another copy of the cluster \
+                 directory. Run `{} device restore` there: {}",
+                context.product.command(),
+                names.join(", ")
+            ));
+        }
+    }
+}
+
+fn accessors(acls: &BoardAcls, name: &str) -> Vec<String> {
+    acls.tokens_of(name).iter().map(|token| text(token, "AccessorID").to_owned()).collect()
+}
+
+/// Writes into the records what only the cluster knows, before a snapshot replaces that. Returns the boards without one.
+pub fn before_snapshot(context: &mut Context<'_>, access: &Access) -> ForeignBoards {
+    let (mut failures, mut foreign) = (Vec::new(), ForeignBoards::default());
     let opened = Restore::of_all(access, Consent::Revoke).and_then(|all| {
+        foreign = ForeignBoards::read(access, &all)?;
         if all.boards.is_empty() {
             return Ok(());
         }
@@ -336,6 +383,7 @@ pub fn before_snapshot(context: &mut Context<'_>, access: &Access) {
     for error in failures.into_iter().chain(opened.err()) {
         context.complain(&format!("Warning: the records of boards may lack changes that were made elsewhere. {error}"));
     }
+    foreign
 }
 
 /// Does what needs no consent after a snapshot was restored, and names the rest.

@@ -23,7 +23,7 @@ use serde_json::Value;
 use super::{Record, State};
 use crate::cli::{cluster::folder, device::error::Error};
 
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 const REVOKED: &str = "revoked-boards";
 const BUSY: &str = ".busy";
 /// How long a command waits for another one. That only needs some requests for each board.
@@ -38,10 +38,11 @@ pub struct Store {
     lock: Option<File>,
 }
 
-/// Keeps other commands from changing one board, until it is dropped.
+/// Keeps other commands from changing some boards, until it is dropped.
+#[derive(Default)]
 pub struct Reservation {
-    path: PathBuf,
-    _lock: File,
+    paths: Vec<PathBuf>,
+    locks: Vec<File>,
 }
 
 impl Store {
@@ -69,10 +70,19 @@ impl Store {
         Ok(store)
     }
 
-    /// Exchanges the lock of the directory for one of a single board.
-    pub fn reserve(&mut self, name: &str) -> Result<Reservation, Error> {
-        let path = folder::board(&self.cluster, name).join(BUSY);
-        let reservation = Reservation { _lock: lock(&path)?, path };
+    /// Exchanges the lock of the directory for one of some boards, which must be idle.
+    pub fn reserve(&mut self, names: &[&str]) -> Result<Reservation, Error> {
+        let mut reservation = Reservation::default();
+        for name in names {
+            let path = folder::board(&self.cluster, name).join(BUSY);
+            // What a killed command has left may be a link to the file of another board.
+            delete(&path)?;
+            // The boards share one lock where the file system has links, because a process may only open about 1,000 files.
+            if reservation.paths.first().is_none_or(|first| fs::hard_link(first, &path).is_err()) {
+                reservation.locks.push(lock(&path)?);
+            }
+            reservation.paths.push(path);
+        }
         self.lock = None;
         Ok(reservation)
     }
@@ -117,6 +127,18 @@ impl Store {
         Ok(record)
     }
 
+    /// Changes a record without a look at the cluster. It writes nothing if the record stays the same.
+    pub(super) fn change(&self, name: &str, change: impl FnOnce(&mut Record)) -> Result<(), Error> {
+        let stored = self.read(name)?;
+        let mut record = stored.clone();
+        change(&mut record);
+        if record == stored {
+            return Ok(());
+        }
+        record.note_replaced(&stored);
+        self.write(&record)
+    }
+
     /// Writes a record durably. One that says nothing takes the board's directory with it.
     pub(super) fn write(&self, record: &Record) -> Result<(), Error> {
         debug_assert!(self.lock.is_some());
@@ -136,7 +158,9 @@ impl Store {
 impl Drop for Reservation {
     fn drop(&mut self) {
         // A file that stays has no effect without its lock.
-        let _ = fs::remove_file(&self.path);
+        for path in &self.paths {
+            let _ = fs::remove_file(path);
+        }
     }
 }
 
@@ -156,7 +180,12 @@ fn parse(path: &Path, text: &str) -> Result<Record, Error> {
     if serde_json::from_str::<Value>(text).map_err(damaged)?["format"].as_u64() > Some(FORMAT.into()) {
         return Err(Error::invalid(path.display(), "a later version of Lictor has written it: use that version"));
     }
-    serde_json::from_str(text).map_err(damaged)
+    let mut record: Record = serde_json::from_str(text).map_err(damaged)?;
+    if record.format == 1 {
+        record.distrust_site_cells();
+    }
+    record.format = FORMAT;
+    Ok(record)
 }
 
 fn read_text(path: &Path) -> Result<Option<String>, Error> {
@@ -219,24 +248,32 @@ mod tests {
     }
 
     #[test]
+    fn format_2_is_read() {
+        let record = parse(Path::new("board.json"), include_str!("fixtures/board-2.json")).unwrap();
+        assert_eq!(record.seeds, ["10.0.0.1:8300"]);
+        assert_eq!(record.pending_names(), ["wifi", "wifi_password"]);
+        assert!(record.was_replaced("site", "bolt") && !record.was_replaced("site", "acme"));
+    }
+
+    #[test]
     fn format_1_is_read_and_a_later_one_is_refused() {
         let fixture = include_str!("fixtures/board-1.json");
         let record = parse(Path::new("board.json"), fixture).unwrap();
         assert_eq!(record.site.as_deref(), Some("acme"));
         assert_eq!(record.secrets().count(), 2);
         assert_eq!(record.settings.unwrap().wifi, "barn");
-        let later = parse(Path::new("board.json"), &fixture.replace("\"format\": 1", "\"format\": 2"));
+        let later = parse(Path::new("board.json"), &fixture.replace("\"format\": 1", "\"format\": 3"));
         assert!(later.err().unwrap().to_string().contains("later version"));
     }
 
     #[test]
     fn a_reserved_board_blocks_no_other() {
         let cluster = tempfile::tempdir().unwrap();
-        let reservation = Store::lock(cluster.path()).unwrap().reserve("oven").unwrap();
+        let reservation = Store::lock(cluster.path()).unwrap().reserve(&["oven", "gate"]).unwrap();
         let other = Store::lock(cluster.path()).unwrap();
-        assert!(other.is_reserved("Oven"));
+        assert!(other.is_reserved("Oven") && other.is_reserved("gate"));
         assert!(!other.is_reserved("pump"));
         drop(reservation);
-        assert!(!other.is_reserved("oven"));
+        assert!(!other.is_reserved("oven") && !other.is_reserved("gate"));
     }
 }

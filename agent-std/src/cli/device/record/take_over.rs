@@ -8,6 +8,7 @@ use agent_embedded::provision::{MoreSettings, Settings};
 use super::{
     Record, State, key_id,
     registry::{Board, Registry, Standing},
+    values::short_hash,
 };
 use crate::cli::{
     cluster::folder::{self, BOARD_IMAGE},
@@ -27,10 +28,14 @@ use crate::cli::{
 #[derive(Clone)]
 pub struct Image {
     pub path: String,
+    /// The [hash](short_hash) of its bytes.
+    pub hash: String,
     pub secret: String,
     pub site: Recorded,
     pub settings: Input,
     wifi_password: String,
+    /// The seeds that a board has with it, also if the settings leave them to the cluster.
+    pub(super) seeds: Vec<String>,
 }
 
 /// What the user says about boards without a record, because their images cannot.
@@ -57,8 +62,10 @@ impl Image {
         }
         Ok(Some(Image {
             path: path.to_owned(),
+            hash: short_hash(bytes),
             secret: decoded.token.to_owned(),
             site,
+            seeds: settings.seeds.clone(),
             settings,
             wifi_password: decoded.wifi.password.to_owned(),
         }))
@@ -131,7 +138,7 @@ impl Registry {
         // If a stamp names settings, they are in another directory, and may be newer than the image.
         let is_newer = board.record.revision.settings.is_none()
             || !board.stored.admits(&image.secret) && board.record.revision == board.stored.revision;
-        if board.record.current_settings().is_none() && is_newer {
+        if board.record.current_settings().is_none() && is_newer && !board.record.is_pending(&image.hash) {
             // A restore or a deleted role may have unbound the token.
             if let (None, Recorded::Site(site), State::Absent) = (&board.record.site, &image.site, board.stored.state) {
                 board.record.site = Some(site.clone());
@@ -232,7 +239,9 @@ impl Registry {
         }
         record.settings = Some(settings);
         record.wifi_password.clone_from(&image.wifi_password);
+        record.seeds.clone_from(&image.seeds);
         record.has_outdated_settings = false;
+        record.pending = None;
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use crate::cli::{
             settings::{Input, Secrets},
             table,
         },
-        record::{edit::Edit, output},
+        record::{Record, edit::Edit, output},
         sleeping::{records, report},
     },
     files::{self, Files},
@@ -47,6 +47,10 @@ pub struct Row {
     pub edit: Edit,
     /// Its cell in the column `site`.
     pub site: Option<String>,
+    /// Its cell in the column `wifi_password`.
+    password: Option<String>,
+    /// Whether it is a row of a table.
+    pub is_of_table: bool,
     /// The gossip keys, or the key of a sleeping device, in base64.
     keys: String,
     token: String,
@@ -116,29 +120,43 @@ impl Row {
         self.edit.fields.get("name").and_then(Value::as_str).unwrap_or_default().trim()
     }
 
-    /// Whether it describes a board of another cluster than the user's own. A remote board always needs a token.
-    pub fn stands_alone(&self) -> bool {
-        let has_secrets = !self.keys.is_empty() || !self.token.is_empty();
-        let names_cluster =
-            ["seeds", "serf_only", "datacenter"].iter().any(|field| self.edit.fields.contains_key(*field));
-        has_secrets
-            || self.edit.mode() != Some(true) && (names_cluster || self.has_key_column || self.name().is_empty())
+    fn has_secrets(&self) -> bool {
+        !self.keys.is_empty() || !self.token.is_empty()
     }
 
-    /// Prepares it for a record, and returns its name.
-    pub fn bind(&mut self) -> Result<String, Error> {
+    fn names_cluster(&self) -> bool {
+        let has_field = ["seeds", "serf_only", "datacenter"].iter().any(|field| self.edit.fields.contains_key(*field));
+        has_field || self.has_key_column || self.name().is_empty()
+    }
+
+    /// Checks that it can have a record, and returns its name.
+    pub fn check(&self) -> Result<String, Error> {
         if self.name().is_empty() {
             return Err(self
                 .edit
                 .invalid("-cluster needs the name of the board, because its token is only valid for that name"));
         }
-        if !self.token.is_empty() || !self.keys.is_empty() {
+        if self.has_secrets() {
             return Err(self
                 .edit
                 .invalid("-cluster creates the tokens, and is not for sleeping devices: remove the token or key"));
         }
-        self.edit.site = self.edit.site.with_cell(self.site.as_deref()).map_err(|why| self.edit.invalid(why))?;
+        self.whole_edit()?;
         Ok(self.name().to_owned())
+    }
+
+    /// Removes what a later command has replaced in the board's `record`, and returns the names of that.
+    pub fn drop_replaced(&mut self, record: &Record) -> Vec<String> {
+        record.drop_replaced(&mut self.edit, &mut self.password, &mut self.site)
+    }
+
+    /// Returns its edit with the cells for the site and the password.
+    pub fn whole_edit(&self) -> Result<Edit, Error> {
+        Ok(Edit {
+            site: self.edit.site.with_cell(self.site.as_deref()).map_err(|why| self.edit.invalid(why))?,
+            wifi_password: self.edit.wifi_password.clone().or(self.password.clone()),
+            ..self.edit.clone()
+        })
     }
 
     /// Adds the file and the line to an error that has none.
@@ -174,8 +192,34 @@ impl Row {
     }
 
     fn secrets(&self) -> Secrets<'_> {
-        Secrets { keys: &self.keys, token: &self.token, wifi: self.edit.wifi_password.as_deref().unwrap_or_default() }
+        let password = self.edit.wifi_password.as_deref().or(self.password.as_deref());
+        Secrets { keys: &self.keys, token: &self.token, wifi: password.unwrap_or_default() }
     }
+}
+
+/// Whether the rows describe boards of another cluster than the user's own. A remote board always needs a token.
+pub fn stand_alone(rows: &[Row]) -> bool {
+    let has_remote = rows.iter().any(|row| row.edit.mode() == Some(true));
+    rows.iter().any(|row| row.has_secrets() || !has_remote && row.names_cluster())
+}
+
+/// Returns the flag that contradicts a cell of the board, and the name of the cell's column. `base` has the flags.
+fn contradiction(base: &Row, board: &table::Board) -> Option<(&'static str, String)> {
+    for (name, cell) in &board.cells {
+        if base.edit.flag_for(name).is_some_and(|flag| flag != *cell) {
+            let flag = ["wifi", "remote", "heartbeat"].into_iter().find(|flag| flag == name).unwrap_or("node-meta");
+            return Some((flag, name.replace("node_meta.", "meta.")));
+        }
+    }
+    let secrets = [
+        ("wifi-password-file", "wifi_password", base.edit.wifi_password.as_ref(), &board.wifi_password),
+        ("token-file", "token", Some(&base.token).filter(|token| !token.is_empty()), &board.token),
+        ("key-file", "key", Some(&base.keys).filter(|_| base.is_sleeping), &board.key),
+    ];
+    let (flag, column, ..) = secrets
+        .into_iter()
+        .find(|(_, _, flag, cell)| flag.zip(cell.as_ref()).is_some_and(|(flag, cell)| flag != cell))?;
+    Some((flag, column.to_owned()))
 }
 
 /// Whether the argument is the name of a board, and not a JSON file. A file with that name may be its image.
@@ -191,28 +235,35 @@ fn each(
     context: &mut Context<'_>,
     path: &str,
     bytes: &[u8],
-    mut common: Map<String, Value>,
-    mut base: Row,
+    common: Map<String, Value>,
+    base: Row,
 ) -> Result<Vec<Row>, Error> {
     if base.edit.advertise.is_some() {
         return Err(Error::Usage("With -each, advertise is a column: boards cannot share an address.".to_owned()));
     }
-    // A cell replaces this flag.
-    common.extend(base.edit.wifi.take().map(|wifi| ("wifi".to_owned(), json!(wifi))));
     let table = table::read(bytes, &common).map_err(|why| Error::invalid(path, why))?;
     let mut rows = Vec::new();
     let mut key_lines = HashMap::new();
     let mut address_lines = HashMap::new();
     for board in table.boards {
+        if let Some((flag, column)) = contradiction(&base, &board) {
+            return Err(Error::invalid(
+                format!("{path}: line {}", board.line),
+                format!(
+                    "-{flag} contradicts the column {column}: remove the flag, or the cell. `device set` changes boards that exist"
+                ),
+            ));
+        }
         let mut row = Row {
             edit: base.edit.clone(),
             site: board.site,
+            password: board.wifi_password,
+            is_of_table: true,
             is_sleeping: base.is_sleeping || board.key.is_some(),
             keys: board.key.unwrap_or_else(|| base.keys.clone()),
             token: board.token.unwrap_or_else(|| base.token.clone()),
             has_key_column: table.has_keys,
         };
-        row.edit.wifi_password = board.wifi_password.or(row.edit.wifi_password);
         row.edit.read_fields(&format!("{path}: line {}", board.line), &board.settings)?;
         let address = row.edit.apply(&Input::default())?.advertised_socket();
         if let Some(first) = address.and_then(|address| address_lines.insert(address, board.line)) {
