@@ -77,6 +77,23 @@ pub fn set_fault(elf: &mut [u8], fault: u8) -> Result<()> {
     Ok(())
 }
 
+/// Writes firmware for both slots of an RP2040 into `folder`, which consists only of these bytes.
+///
+/// # Errors
+/// The system's error.
+pub fn write_bytes_as_firmware(folder: &Path, content: &[u8]) -> Result<()> {
+    std::fs::create_dir_all(folder)?;
+    let len = content.len() as u32;
+    for (name, address) in [("default.elf", 0x1000_4000), ("default.second.elf", 0x100F_F000)] {
+        // The header of an ELF file for Arm, and that of its one segment.
+        let header: [u32; 13] = [0x464c_457f, 0x01_0101, 0, 0, 0x28_0002, 1, 0, 52, 0, 0, 0x20_0034, 1, 0];
+        let segment: [u32; 8] = [1, 84, address, address, len, len, 4, 4];
+        let headers: Vec<u8> = header.into_iter().chain(segment).flat_map(u32::to_le_bytes).collect();
+        std::fs::write(folder.join(name), [headers.as_slice(), content].concat())?;
+    }
+    Ok(())
+}
+
 /// Somebody with a new private key, and a folder for it and for releases.
 pub struct Owner {
     folder: TempDir,

@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use agent_embedded::{provision::Settings, report};
 use agent_tests::{
     Result,
-    cli::is_refused,
+    cli::{has, is_refused},
     cluster::Cluster,
     peers::root,
     process::Process,
@@ -86,6 +86,41 @@ fn a_board_restarts_blinks_and_shows_its_log_from_before_a_panic() -> Result<()>
     follower.wait_for_log("up, start 3", TIMEOUT)?;
     let log = follower.log();
     wait::check(log.matches("blinking for").count() == 1, || log)
+}
+
+#[test]
+fn a_site_restarts_in_groups() -> Result<()> {
+    let cluster = Cluster::secure().start()?;
+    let add = |name| cluster.add_board_with_flags(&MPS2_AN386, name, &["-site=acme"]);
+    let _boards = [add("fan")?, add("oven")?, add("pump")?];
+    cluster.provision("spare", &["-site=acme"])?;
+    for name in ["fan", "oven", "pump"] {
+        start(&cluster, name, |_| true)?;
+    }
+    let said = cluster.manager().outcome("device restart -site=acme -most=2 -watch=0s")?.text();
+    for part in
+        ["Group 1: 1 of 3", "Group 2: 2 of 2", "spare: it does not answer", "3 of 4 boards have restarted; failed: 0"]
+    {
+        has(&said, part)?;
+    }
+    ["fan", "oven", "pump"].iter().try_for_each(|name| start(&cluster, name, |start| start == "2 requested").map(drop))
+}
+
+#[test]
+#[ignore = "a board may be worse for a minute"]
+fn a_canary_that_dies_after_its_restart_stops_the_others() -> Result<()> {
+    let cluster = Cluster::secure().start()?;
+    let mut boards = [cluster.add_board(&MPS2_AN386, "fan")?, cluster.add_board(&MPS2_AN386, "oven")?];
+    for name in ["fan", "oven"] {
+        cluster.node(name).within(TIMEOUT).wait_until_healthy(&["temperature"], &[])?;
+    }
+    let command = cluster.manager().command("device restart fan oven -watch=45s");
+    let mut restart = Process::start("the command", command, &cluster.path("said"))?;
+    restart.wait_for_log("fan has restarted", TIMEOUT)?;
+    boards[0].power_off();
+    assert!(!restart.wait(TIMEOUT)?.success());
+    has(&restart.log(), "The restart has stopped. 0 of 2 boards have restarted; failed: 1, left out: 1")?;
+    start(&cluster, "oven", |start| start.starts_with("1 ")).map(drop)
 }
 
 /// A board's server is often not the leader, nor the one that the command asks.

@@ -9,7 +9,7 @@ use agent_tests::{
     cluster::{Cluster, SETTLE_TIMEOUT},
     http::{list, text},
     process::Process,
-    releases::Owner,
+    releases::{Owner, write_bytes_as_firmware},
     serf::Serf,
     wait,
 };
@@ -78,14 +78,7 @@ impl Fleet {
     /// Signs three bytes as firmware, and returns the path of the release.
     fn sign(&self, board: &str, number: u32, content: &[u8; 3]) -> String {
         let folder = self.owner.path("firmware");
-        fs::create_dir_all(&folder).unwrap();
-        for (name, address) in [("default.elf", 0x1000_4000), ("default.second.elf", 0x100F_F000)] {
-            // The header of an ELF file for Arm, and that of its one segment.
-            let header: [u32; 13] = [0x464c_457f, 0x01_0101, 0, 0, 0x28_0002, 1, 0, 52, 0, 0, 0x20_0034, 1, 0];
-            let segment: [u32; 8] = [1, 84, address, address, 3, 3, 4, 4];
-            let headers: Vec<u8> = header.into_iter().chain(segment).flat_map(u32::to_le_bytes).collect();
-            fs::write(folder.join(name), [headers.as_slice(), content].concat()).unwrap();
-        }
+        write_bytes_as_firmware(&folder, content).unwrap();
         self.owner.sign(board, number, &folder).unwrap().display().to_string()
     }
 

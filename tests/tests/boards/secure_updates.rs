@@ -60,6 +60,20 @@ fn configure_dead_seed(site: &Site, settings: Settings<'_>) -> Result<Outcome> {
 }
 
 #[test]
+fn three_commands_lead_from_a_new_server_to_a_confirmed_update() -> Result<()> {
+    pico::install()?;
+    let builder = Cluster::set_up().settings(patient_probes()).timeout(TIMEOUT);
+    let site = Site::start(builder, NAME, &["temperature", "board"])?;
+    site.cluster.run(&["device", "provision", &format!("-out={IMAGE}"), NAME])?;
+    let _board = site.start_pico(faulty_firmware(), &fs::read(site.cluster.path(IMAGE))?)?;
+    site.is_healthy_with(&[("release", "0")])?;
+    let firmware = faulty_firmware().display().to_string();
+    has(&site.cluster.run(&["device", "update", "-watch=5s", &firmware])?, "All boards have release 1: 1 of 1")?;
+    site.cluster.run("device set -all -node-meta=room:attic -watch=5s")?;
+    site.is_healthy_with(&[("release", "1"), ("room", "attic")])
+}
+
+#[test]
 fn a_release_that_only_panics_after_its_trial_is_rolled_back() -> Result<()> {
     let (site, mut board) = start()?;
     let said = update(&site, 1, Fault::None)?;

@@ -186,9 +186,9 @@ fn a_product_on_an_rp2040_finds_a_service_and_rolls_back_a_bad_release() -> Resu
 
     project.edit("Text| agent_core::checks::Health::Passing", "Text| agent_core::checks::Health::Critical")?;
     project.build()?;
-    sign(&site, &product, 2, &built)?;
+    let key = site.owner.private_key_flag();
     let why = "its check battery is worse than before: critical. It has release 1 again";
-    is_refused(device(&site, "update -watch=20s release"), why)
+    is_refused(device(&site, &format!("update -watch=20s {key} {}", built.display())), why)
 }
 
 /// It is only built, signed and prepared for flashing.
@@ -201,5 +201,8 @@ fn a_product_on_an_esp32_is_built_and_signed() -> Result<()> {
     let commands = device(&site, &format!("flash {product} -settings=door-1.img -print {}", built.display()))?;
     has(&commands, "0x3ff000 door-1.img")?;
     has(&commands, "--erase-parts otadata")?;
-    sign(&site, &product, 1, &built).map(drop)
+    sign(&site, &product, 1, &built)?;
+    let with_chip = fs::read(site.cluster.path("release"))?;
+    sign(&site, &format!("-board={PRODUCT}"), 1, &built)?;
+    wait::check(fs::read(site.cluster.path("release"))? == with_chip, || "it was taken for another chip".into())
 }

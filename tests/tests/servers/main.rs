@@ -8,6 +8,7 @@ mod acls;
 mod alerts;
 mod answers;
 mod backup_file;
+mod board_fleet;
 mod board_histories;
 mod board_restore;
 mod builder;

@@ -69,7 +69,8 @@ pub const MODULES: &[Module] = &[
     module("alerts", Servers, 60),
     module("answers", Servers, 35),
     module("backup_file", Servers, 60),
-    module("board_histories", Servers, 50),
+    module("board_fleet", Servers, 90),
+    module("board_histories", Servers, 80),
     module("board_restore", Servers, 45),
     module("builder", Servers, 60),
     // Its emulator needs minutes of processor time.

@@ -7,7 +7,7 @@ use agent_tests::pages::{
 
 use super::steps::{BOARD, IDS, ONE};
 
-const UPDATES: &str = "the tests `secure_updates` and `rollouts` do this";
+const UPDATES: &str = "the tests `secure_updates`, `board_fleet` and `rollouts` do this";
 const ESP_IDF: &str = "the test `esp_idf` does the same with stand-ins";
 const NO_ESP_IDF: &str = "no registry has ESP-IDF";
 const ESPHOME: &str = "the test `esphome` does the same on the platform host";
@@ -68,15 +68,19 @@ pub const PARTS: &[Part] = &[
         machines: ONE,
         steps: &[
             ("cargo xtask demo --ota", Skips(UPDATES)),
-            ("lictor device key", Shows("server-1", "=")),
-            ("lictor device setup", Skips(UPDATES)),
             ("cargo xtask firmware build", Skips(UPDATES)),
-            ("lictor device sign", Skips(UPDATES)),
             ("lictor device update", Skips(UPDATES)),
             ("lictor device update -follow", Skips(UPDATES)),
             ("lictor device set", Skips(UPDATES)),
-            ("lictor device provision", Skips(UPDATES)),
-            ("lictor device configure", Skips(UPDATES)),
+            ("lictor device set", Skips(UPDATES)),
+            ("", SetUp),
+            ("", Instead(ONE, "rm ~/.local/share/lictor/cluster/signing-key && sudo lictor setup")),
+            ("", Instead(ONE, "test ! -e ~/.local/share/lictor/cluster/signing-key")),
+            ("lictor device key", Shows("server-1", "=")),
+            ("", Instead(ONE, "lictor device provision -out=pump.img pump")),
+            ("", Instead(ONE, r#"lictor device show pump.img | grep -F "$(lictor device key)""#)),
+            ("lictor device key -use", Skips(UPDATES)),
+            ("lictor device sign", Skips(UPDATES)),
         ],
     },
     Part {

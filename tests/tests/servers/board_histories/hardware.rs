@@ -2,8 +2,9 @@
 
 use agent_core::wire::{channel::Keys, crypt::Key};
 use agent_embedded::{
-    provision::Settings,
-    update::{MAX_ORDER, Metadata, Protection, Refusal, SettingsOrder, Status},
+    provision::{MoreSettings, Settings},
+    report::Reset,
+    update::{KeyId, MAX_ORDER, Metadata, Order, Protection, Refusal, SettingsOrder, Status},
 };
 use agent_tests::{
     Result,
@@ -19,6 +20,14 @@ pub struct Hardware {
     pub image: Vec<u8>,
     /// The settings that it tries, until they are confirmed or it loses its power.
     pub trial: Option<Vec<u8>>,
+    /// Whether it rolls back all settings that it tries.
+    pub rejects: bool,
+    /// The Wi-Fi passwords of all images that it has tried over the air.
+    pub tried: Vec<String>,
+    /// The release that it has kept.
+    pub release: u32,
+    /// The everyday key of its settings, and the one that a release has put in its place.
+    rotation: Option<([u8; 32], [u8; 32])>,
     metadata: Metadata,
     starts: usize,
 }
@@ -29,10 +38,15 @@ impl Hardware {
         let mut metadata = Metadata::default();
         metadata.settings_format = Some(8);
         metadata.protection = Some(Protection::Remote);
+        metadata.reset = Some(Reset::Software);
         Hardware {
             id: format!("00000000-0000-4000-8000-{serial:012x}"),
             image: Vec::new(),
             trial: None,
+            rejects: false,
+            tried: Vec::new(),
+            release: 0,
+            rotation: None,
             metadata,
             starts: 0,
         }
@@ -42,9 +56,16 @@ impl Hardware {
         Settings::decode(self.trial.as_ref().unwrap_or(&self.image)).unwrap()
     }
 
+    /// Returns the key that signs its updates.
+    pub fn key(&self) -> Option<[u8; 32]> {
+        let own = *MoreSettings::decode(&self.image).unwrap().update_keys.first()?;
+        Some(self.rotation.filter(|(old, _)| *old == own).map_or(own, |(_, next)| next))
+    }
+
     /// Starts with the settings in its flash.
     pub fn power_on(&mut self, cluster: &Cluster) -> Result<()> {
         self.trial = None;
+        self.metadata.release = self.release;
         self.metadata.status = Status::Idle;
         self.register(cluster)
     }
@@ -64,25 +85,57 @@ impl Hardware {
                     Some(_) => Status::SettingsTrial,
                     None => Status::SettingsRefused(Refusal::OtherGossipKey),
                 };
+                if self.trial.is_some() {
+                    let password = self.settings().wifi.password.to_owned();
+                    self.tried.push(password);
+                }
+                if self.rejects && self.trial.take().is_some() {
+                    self.metadata.status = Status::SettingsRolledBack;
+                }
             }
             Some(SettingsOrder::Keep(attempt)) if self.trial.is_some() => {
                 self.image = self.trial.take().unwrap();
                 self.metadata.settings_attempt = Some(attempt);
                 self.metadata.status = Status::Idle;
             }
+            None if Order::read(&order).is_some_and(|order| self.follow(order)) => {}
             _ => return Ok(()),
         }
         self.register(cluster)
     }
 
+    /// Tries a release, or keeps it. Returns whether the order was new.
+    fn follow(&mut self, Order { keep, attempt, ticket }: Order<'_>) -> bool {
+        let number = ticket.release();
+        if keep && self.metadata.status == Status::Trial(number) {
+            let own = MoreSettings::decode(&self.image).unwrap().update_keys[0];
+            self.rotation = ticket.next_key().map(|next| (own, *next)).or(self.rotation);
+            self.release = number;
+            self.metadata.status = Status::Idle;
+        } else if keep || Some(attempt) <= self.metadata.attempt {
+            return false;
+        } else if self.key().is_some_and(|key| ticket.is_signed_by(&key)) {
+            self.metadata.release = number;
+            self.metadata.status = Status::Trial(number);
+        } else {
+            self.metadata.status = Status::Refused(number, Refusal::NotSigned);
+        }
+        self.metadata.attempt = Some(attempt);
+        true
+    }
+
     fn register(&mut self, cluster: &Cluster) -> Result<()> {
         self.starts += 1;
+        self.metadata.everyday_key = self.key().as_ref().and_then(KeyId::of);
         let Settings { node_name, token, .. } = self.settings();
         let mut channel = Channel::open(cluster.server().rpc(), token)?;
         channel.call(HEARTBEAT, &channel::heartbeat(node_name, &self.id, [192, 168, 1, 10].into(), 900))??;
         let mut meta = json!({"board": "pico-w", "lictor-start": format!("{} requested", self.starts)});
         for (key, value) in self.metadata.all_pairs().iter() {
             meta[key] = value.to_string().into();
+        }
+        for (key, value) in self.settings().node_meta() {
+            meta[key] = value.into();
         }
         let node = json!({
             "Node": node_name, "ID": self.id, "Address": "192.168.1.10", "NodeMeta": meta, "Token": token,

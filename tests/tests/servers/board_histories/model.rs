@@ -1,6 +1,10 @@
 //! What the user has done to each board, and the rules that follow from it.
 
-use std::{collections::BTreeSet, fs, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    time::Duration,
+};
 
 use agent_core::rand::Rng;
 use agent_embedded::provision::{MoreSettings, Settings};
@@ -21,71 +25,92 @@ use super::{
 };
 
 const CABLE: &str = "-chip=STM32F767ZITx -address=0x8000 -timeout=90s";
-const AIR: &str = "-key=release.key -watch=0s";
+/// Marks the commands during which a board listens for orders.
+pub const AIR: &str = "-watch=0s";
 
 /// What the user has named. After a command that was killed, a fact may have its old or its new value.
 #[derive(Clone, Default)]
-struct Facts {
+pub struct Facts {
     /// The empty text stands for no site.
-    site: BTreeSet<String>,
-    password: BTreeSet<String>,
-    room: BTreeSet<String>,
+    pub site: BTreeSet<String>,
+    pub password: BTreeSet<String>,
+    pub room: BTreeSet<String>,
     /// The services that the board must be allowed, and those that it may be.
     services: BTreeSet<String>,
     possible_services: BTreeSet<String>,
 }
 
 #[derive(Default)]
-struct Board {
-    name: &'static str,
+pub struct Board {
+    pub name: &'static str,
     /// The hardware that is in service.
-    hardware: Option<Hardware>,
-    facts: Facts,
+    pub hardware: Option<Hardware>,
+    pub facts: Facts,
     /// All tokens that any hardware with this name has had.
-    tokens: BTreeSet<String>,
-    dead: BTreeSet<String>,
+    pub tokens: BTreeSet<String>,
+    pub dead: BTreeSet<String>,
     /// Whether it was removed in the web UI, so that its record may not know.
     was_removed_in_ui: bool,
+    /// Whether any board has had this name.
+    was_added: bool,
+    /// Whether its record may have settings as pending that it was flashed with. The user then passes `-pending`.
+    pub has_pending: bool,
+    /// The Wi-Fi passwords that it has rolled back, or that were only written to a file.
+    pub rejected: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Task {
+pub enum Task {
     Add,
     Set,
     Rotate,
     Replace,
 }
 
-struct User {
-    cluster: Cluster,
-    rng: Rng,
-    public_key: String,
-    step: usize,
+pub struct User {
+    pub cluster: Cluster,
+    pub rng: Rng,
+    pub step: usize,
     snapshots: Vec<String>,
+    pub tables: Vec<String>,
+    /// The files of the private keys, by their public halves.
+    pub keys: BTreeMap<[u8; 32], String>,
 }
 
 /// Runs one history.
 pub fn run(seed: u64, steps: usize) -> Result<()> {
     let cluster = desk::start()?;
-    let public_key = cluster.run("device key -out=release.key")?.trim().to_owned();
-    let mut user =
-        User { cluster, rng: Rng::from_seed(&seed_bytes(seed, 0)), public_key, step: 0, snapshots: Vec::new() };
+    let mut user = User {
+        cluster,
+        rng: Rng::from_seed(&seed_bytes(seed, 0)),
+        step: 0,
+        snapshots: Vec::new(),
+        tables: Vec::new(),
+        keys: BTreeMap::new(),
+    };
+    user.make_key("release.key")?;
+    user.cluster.run("device key -use=release.key")?;
     let mut boards = ["oven", "pump", "gate"].map(|name| Board { name, ..Board::default() });
     user.save_snapshot()?;
     for step in 1..=steps {
         user.step = step;
         let board = &mut boards[user.rng.below(3)];
-        match user.rng.below(20) {
+        match user.rng.below(28) {
             0..2 => user.save_snapshot()?,
             2..5 => user.restore(&mut boards)?,
             5..7 => user.make_mistake(board)?,
+            20..22 => user.save_table(&boards)?,
+            22..24 => user.use_old_table(&mut boards)?,
             _ if board.hardware.is_none() => user.deliver(board, Task::Add)?,
             7..10 => user.deliver(board, Task::Set)?,
             10..12 => user.deliver(board, Task::Rotate)?,
             12..14 => user.deliver(board, Task::Replace)?,
             14..17 => user.change_rights(board)?,
             17..19 => user.remove(board)?,
-            _ => user.remove_in_ui(board)?,
+            19 => user.remove_in_ui(board)?,
+            24 => user.write_unused_file(board)?,
+            25..27 => user.roll_back(board)?,
+            _ => user.rotate_signing_key(board)?,
         }
         for board in &boards {
             user.check_dead(board)?;
@@ -99,7 +124,11 @@ impl User {
     /// Adds or changes a board, in one of the ways that the commands offer.
     fn deliver(&mut self, board: &mut Board, task: Task) -> Result<()> {
         let name = board.name;
-        let (flags, named) = self.draw_settings(task)?;
+        let (mut flags, named) = self.draw_settings(task)?;
+        if board.has_pending && task != Task::Add {
+            flags += " -pending";
+        }
+        let air = board.hardware.as_ref().map(|hardware| self.air_flags(hardware)).unwrap_or_default();
         let (verb, flag) = match task {
             Task::Add => ("setup", ""),
             Task::Set => ("set", "-keep-token"),
@@ -108,21 +137,26 @@ impl User {
         };
         let is_same_hardware = matches!(task, Task::Set | Task::Rotate);
         let provision = format!("device provision -remote {flag} {flags} {name}");
-        // Each order takes seconds, so the short form has no step over the air.
+        // Each order takes seconds, so the short form only has detours over the air.
         let lines = match self.rng.below(if is_same_hardware && is_long() { 10 } else { 6 }) {
+            3..6 if !board.was_added => vec![format!("device provision {flags} {}", self.table_of(name)?)],
             0 if task != Task::Rotate => vec![format!("{provision} -out=flashed")],
             1 if task != Task::Rotate => vec![format!("device setup {flag} {CABLE} {flags} {name}")],
             2 if task == Task::Set || task == Task::Replace => {
                 vec![format!("device {verb} {name} {flags} -out=flashed")]
             }
-            6 | 7 => vec![format!("device {verb} {name} {flags} {AIR}")],
-            8 | 9 => vec![format!("{provision} -out={name}.img"), format!("device configure {name}.img {AIR}")],
+            6 | 7 => vec![format!("device {verb} {name} {flags} {air}")],
+            8 | 9 => vec![format!("{provision} -out={name}.img"), format!("device configure {name}.img {air}")],
             _ => vec![format!("device {verb} {name} {flags} {CABLE}")],
         };
         if task == Task::Add {
             board.facts = Facts::default();
             board.was_removed_in_ui = false;
+            board.was_added = true;
         }
+        let is_by_file = task == Task::Set && lines[0].contains("-out=flashed");
+        board.has_pending |= is_by_file;
+        let old_key = board.hardware.as_ref().and_then(Hardware::key);
         board.facts.allow(&named);
         let mut hardware = if is_same_hardware { board.hardware.clone().unwrap() } else { Hardware::new(self.step) };
         let old_roles =
@@ -157,6 +191,9 @@ impl User {
         self.connect(&mut hardware)?;
         board.facts.settle(&named);
         board.facts.check_image(&hardware.image)?;
+        board.has_pending = is_by_file;
+        let key = MoreSettings::decode(&hardware.image)?.update_keys[0];
+        check(old_key.is_none_or(|old| old == key), || format!("{name} has got a retired update key"))?;
         if task == Task::Replace {
             check(!earlier_tokens.contains(hardware.settings().token), || format!("{name} has got a used token"))?;
         }
@@ -168,7 +205,7 @@ impl User {
     }
 
     /// Runs a command while `hardware` is on the cable, and listens for orders.
-    fn run_with(&self, line: &str, kill: Option<Kill>, board: &mut Board, hardware: &mut Hardware) -> Result<End> {
+    pub fn run_with(&self, line: &str, kill: Option<Kill>, board: &mut Board, hardware: &mut Hardware) -> Result<End> {
         let flashed = self.cluster.path("flashed");
         let is_by_air = line.contains(AIR);
         let mut is_offline = is_by_air;
@@ -190,6 +227,11 @@ impl User {
             }
         })?;
         hardware.trial = None;
+        let mut passwords = std::mem::take(&mut hardware.tried);
+        passwords.extend((!hardware.image.is_empty()).then(|| hardware.settings().wifi.password.to_owned()));
+        check(passwords.iter().all(|password| !board.rejected.contains(password)), || {
+            format!("{} was sent settings that it has rejected", board.name)
+        })?;
         Ok(end)
     }
 
@@ -347,7 +389,7 @@ impl User {
         let [password, room, site] =
             [(); 3].map(|()| task == Task::Add || task != Task::Rotate && self.rng.below(3) == 0);
         if task == Task::Add {
-            flags.push(format!("-remote -heartbeat=15m -wifi=barn -update-key={}", self.public_key));
+            flags.push("-remote -heartbeat=15m -wifi=barn".to_owned());
             named.services.insert("thermo".to_owned());
         }
         if password {
@@ -372,7 +414,7 @@ impl User {
     }
 
     /// Most commands write few times, so small numbers are more likely.
-    fn draw_kill(&mut self) -> Option<Kill> {
+    pub fn draw_kill(&mut self) -> Option<Kill> {
         let writes = [2, 5, 14][self.rng.below(3)];
         let kill = Kill { write: self.rng.below(writes), is_done: self.rng.below(2) == 0 };
         (self.rng.below(2) == 0).then_some(kill)
@@ -385,16 +427,16 @@ impl User {
         check(end != End::Failure, || format!("{line} has failed")).map(|()| end)
     }
 
-    fn run(&self, line: &str) -> Result<End> {
+    pub fn run(&self, line: &str) -> Result<End> {
         desk::run(&self.cluster, line, None, || ())
     }
 
     /// The servers limit how often the node of a board may change.
-    fn connect(&self, hardware: &mut Hardware) -> Result<()> {
+    pub fn connect(&self, hardware: &mut Hardware) -> Result<()> {
         wait::until("the board to connect", Duration::from_secs(90), || hardware.power_on(&self.cluster))
     }
 
-    fn token(&self, secret: &str) -> Option<Value> {
+    pub fn token(&self, secret: &str) -> Option<Value> {
         let answer = self.cluster.server().http.with_token(secret).ask("/v1/acl/token/self").unwrap();
         (answer.status != 403).then(|| serde_json::from_str(&answer.body).unwrap())
     }
@@ -422,7 +464,7 @@ impl Facts {
     }
 
     /// An image has all that the user has ever named.
-    fn check_image(&self, image: &[u8]) -> Result<()> {
+    pub fn check_image(&self, image: &[u8]) -> Result<()> {
         let settings = Settings::decode(image)?;
         let has_room = settings.node_meta().any(|(key, room)| key == "room" && self.room.contains(room));
         let has_wifi = settings.wifi.name == "barn" && self.password.contains(settings.wifi.password);

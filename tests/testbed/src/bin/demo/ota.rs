@@ -5,7 +5,7 @@ use std::fs;
 use agent_testbed::{
     Result,
     cluster::Cluster,
-    pico::{self, Pico},
+    pico::Pico,
     releases::{Fault, faulty_firmware, write_firmware},
     wait,
 };
@@ -20,13 +20,9 @@ pub fn run(once: bool) -> Result<()> {
     let cluster = Cluster::secure().slow_boards().router().start()?;
     let lictor = |line: &str| cluster.manager().command(line);
 
-    say("make a key that signs releases, and give the board its public half");
-    show(&mut lictor("device key -out=release.key"))?;
-    let public = cluster.run(&["device", "key", "-out=release.key"])?;
-    show(&mut lictor(&format!(
-        "device provision -cluster=cluster -update-key={} -out={BOARD}.img {BOARD}",
-        public.trim()
-    )))?;
+    say("make the key that signs releases, as `lictor setup` does. A new board gets its public half");
+    show(&mut lictor("device key"))?;
+    show(&mut lictor(&format!("device provision -cluster=cluster -out={BOARD}.img {BOARD}")))?;
 
     say("an emulated W5500-EVB-Pico starts with these settings");
     let image = fs::read(cluster.path("pico-1.img"))?;
@@ -34,17 +30,13 @@ pub fn run(once: bool) -> Result<()> {
     cluster.node(BOARD).wait_for_check("temperature", "passing")?;
     show(&mut lictor("device list"))?;
 
-    for (number, folder, fault, story) in [
-        (1, "good", Fault::None, "a good release stays"),
-        (2, "bad", Fault::FailsCheck, "a bad release starts and joins, but one of its checks fails: it is rolled back"),
+    for (folder, fault, story) in [
+        ("good", Fault::None, "a good release stays"),
+        ("bad", Fault::FailsCheck, "a bad release starts and joins, but one of its checks fails: it is rolled back"),
     ] {
         say(story);
         write_firmware(fault, &cluster.path(folder))?;
-        let board = pico::NAME;
-        show(&mut lictor(&format!(
-            "device sign -board={board} -release={number} -key=release.key -out={number}.update {folder}"
-        )))?;
-        let mut update = lictor(&format!("device update -watch=10s {number}.update"));
+        let mut update = lictor(&format!("device update -watch=10s {folder}"));
         announce(&update);
         let status = update.status()?;
         wait::check(status.success() == (fault == Fault::None), || format!("the command has ended with {status}"))?;
@@ -62,8 +54,7 @@ pub fn run(once: bool) -> Result<()> {
             "  export CONSUL_HTTP_ADDR={} CONSUL_HTTP_TOKEN_FILE=cluster/management-token",
             cluster.servers[0].http.address()
         );
-        println!("  lictor device sign -board={} -release=3 -key=release.key -out=3.update crashing", pico::NAME);
-        println!("  lictor device update -watch=10s 3.update");
+        println!("  lictor device update -watch=10s crashing");
         stay()?;
     }
     Ok(())
