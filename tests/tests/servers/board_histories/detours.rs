@@ -87,6 +87,7 @@ impl User {
         let (name, password) = (board.name, self.write_wrong_password()?);
         let mut hardware = board.hardware.clone().unwrap();
         let air = self.air_flags(&hardware);
+        let had_pending_password = self.has_pending_password(name)?;
         let line = match self.rng.below(3) {
             0 => format!("device rotate {name} {air}"),
             1 => format!("device set {name} -wifi-password-file=wrong {air}"),
@@ -103,9 +104,9 @@ impl User {
         let kill = self.draw_kill();
         let end = self.run_with(&line, kill, board, &mut hardware)?;
         check(end != End::Success, || format!("{line} has succeeded"))?;
-        if end == End::Failure {
-            let shown = self.cluster.run(&format!("device show {name}"))?;
-            check(line.contains("rotate") || !shown.contains("(another one)"), || shown)?;
+        // The password of an earlier file stays pending.
+        if end == End::Failure && !had_pending_password {
+            check(!self.has_pending_password(name)?, || format!("the password of {line} is still pending"))?;
         }
         hardware.rejects = false;
         self.connect(&mut hardware)?;
@@ -129,6 +130,10 @@ impl User {
         check(hardware.key() == Some(next), || format!("{line} has not brought the key"))?;
         board.hardware = Some(hardware);
         Ok(())
+    }
+
+    fn has_pending_password(&self, name: &str) -> Result<bool> {
+        Ok(self.cluster.run(&format!("device show {name}"))?.contains("(another one)"))
     }
 
     fn write_wrong_password(&self) -> Result<String> {
