@@ -150,6 +150,71 @@ fn settings_in_a_file_are_only_sent_if_they_are_named() -> Result<()> {
 }
 
 #[test]
+fn settings_that_a_file_leaves_out_can_be_named_afterwards_and_flashed_ones_confirmed() -> Result<()> {
+    let mut fleet = Fleet::start()?;
+    let wifi_in = |fleet: &Fleet, path: &str| -> Result<String> {
+        let image = fs::read(fleet.cluster.path(path))?;
+        let wifi = Settings::decode(&image)?.wifi;
+        Ok(format!("{}/{}", wifi.name, wifi.password))
+    };
+    for (name, verb) in [("b1", "set -node-meta=room:hall"), ("b2", "replace -force")] {
+        fleet.cluster.run(&format!("device set {name} -wifi=shed -wifi-password-file=password -out=first.img"))?;
+        let second = format!("device {verb} {name} -out=second.img");
+        has(&fleet.cluster.manage(&second)?, "leaves them out: wifi, wifi_password")?;
+        assert_eq!(wifi_in(&fleet, "second.img")?, "barn/twelve hens");
+        fleet.cluster.run(&format!("{second} -pending"))?;
+        assert_eq!(wifi_in(&fleet, "second.img")?, "shed/thirteen geese");
+    }
+
+    // The board may run with the file, and only reject what is added to it.
+    fleet.boards.truncate(1);
+    fleet.boards[0].rejects = true;
+    fleet.run("device set b1 -pending -node-meta=room:roof", false, &["keeps its old settings"])?;
+    assert_eq!(fleet.show("b1")?["pending"]["settings"]["node_meta.room"], "hall");
+
+    is_refused(fleet.cluster.run("device set b1 -flashed -wifi=barn"), "only confirms")?;
+    has(&fleet.cluster.run("device set -site=acme -flashed")?, "no pending file to confirm: b2, b3")?;
+    let shown = fleet.show("b1")?;
+    assert!(shown["wifi"] == "shed" && shown["pending"].is_null(), "{shown}");
+    Ok(())
+}
+
+#[test]
+fn a_board_that_rejects_its_newest_image_has_joined_with_the_one_before() -> Result<()> {
+    let mut fleet = Fleet::start()?;
+    let mut board = Hardware::new(5);
+    fleet.cluster.run("device provision -remote -wifi=barn -wifi-password-file=password -out=first.img b5")?;
+    fleet.cluster.run("device set b5 -wifi=shed -out=second.img")?;
+    board.image = fs::read(fleet.cluster.path("first.img"))?;
+    board.rejects = true;
+    board.power_on(&fleet.cluster)?;
+    fleet.boards.push(board);
+    fleet.run("device configure second.img", false, &["0 of 1"])?;
+    assert_eq!(fleet.show("b5")?["wifi"], "barn");
+    Ok(())
+}
+
+#[test]
+fn commands_for_many_boards_can_be_repeated_and_old_ones_move_no_board_back() -> Result<()> {
+    let mut fleet = Fleet::start()?;
+    let unset = "-unset=node_meta.room";
+    fleet.run(&format!("device set b1 {unset}"), true, &["1 of 1"])?;
+    fleet.run(&format!("device set b1 b2 {unset}"), true, &["b1 has no node_meta.room", "settings: 1 of 1"])?;
+    is_refused(fleet.cluster.run("device set nobody -site=acme -dry-run"), "There is no board")?;
+
+    fs::write(fleet.cluster.path("acme.csv"), "name,remote\nb3,yes\n")?;
+    fleet.cluster.run("device set b3 -site=bolt")?;
+    let said = fleet.cluster.manage("device provision -keep-token -site=acme -each=acme.csv -out=boards")?;
+    has(&said, "do not get all of their rows, because those have former settings: b3")?;
+    assert_eq!(fleet.show("b3")?["site"], "bolt");
+    has(&fleet.cluster.manage("device provision -service=mqtt -each=acme.csv -out=boards")?, "keeps its own rules")?;
+
+    fleet.cluster.run("device provision -remote -wifi=barn -site=acme -out=off.img off")?;
+    let dry_run = "device set -site=acme -wifi-password-file=password -dry-run";
+    has(&fleet.play(dry_run, None)?.1, "need the cable once the router has the new password: off.")
+}
+
+#[test]
 fn a_selection_gets_new_tokens_and_is_only_removed_after_a_yes() -> Result<()> {
     let mut fleet = Fleet::start()?;
     let tokens = |fleet: &Fleet| Vec::from_iter(fleet.boards.iter().map(|board| board.settings().token.to_owned()));
@@ -192,6 +257,7 @@ fn firmware_is_signed_with_the_next_number_and_a_new_key_reaches_the_records() -
     // The command dies during the rotation. Then b3 gets the key from a computer without the cluster directory, and b4 misses it.
     let old = fleet.cluster.run("device key")?.trim().to_owned();
     let next = fleet.cluster.run("device key -out=next.key")?.trim().to_owned();
+    fleet.cluster.run("device provision -remote -out=stock.img stock")?;
     let away = fleet.boards.split_off(2);
     fleet.play("device update -canary=2 -most=2 -next-key=next.key firmware", Some("Group 2"))?;
     fleet.boards.extend(away.into_iter().take(1));
@@ -208,6 +274,7 @@ fn firmware_is_signed_with_the_next_number_and_a_new_key_reaches_the_records() -
     fleet.cluster.run("device replace b3 -force -out=spare.img")?;
     assert_eq!(fleet.key_in("spare.img")?.as_ref(), Some(&next));
     is_refused(fleet.cluster.run("device replace b4 -force -out=spare.img"), &format!("-update-key={next}"))?;
+    is_refused(fleet.cluster.run("device set stock -out=stock.img"), &format!("-update-key={next}"))?;
     is_refused(fleet.cluster.run("device provision -out=new.img new"), "`device key -use`")?;
     is_refused(fleet.cluster.run("device rotate b1"), "signing key is not a key of b1")?;
 
@@ -245,6 +312,14 @@ fn a_board_is_right_about_its_key_but_cannot_invent_one() -> Result<()> {
     is_refused(fleet.cluster.run("device replace b1 -force -out=spare.img"), "reports an update key")?;
     fleet.run("device set b1 -key=next.key", true, &["1 of 1"])?;
     assert_eq!(fleet.show("b1")?["update_keys"][0], next);
+
+    // A board that hides its emergency key does not take it from its spare.
+    let path = fleet.cluster.path("cluster/boards.d/b2/board.json");
+    let mut record: Value = serde_json::from_slice(&fs::read(&path)?)?;
+    record["settings"]["update_keys"].as_array_mut().ok_or("it has no keys")?.push(next.into());
+    fs::write(&path, record.to_string())?;
+    fleet.cluster.run("device replace b2 -force -out=spare.img")?;
+    assert_eq!(MoreSettings::decode(&fs::read(fleet.cluster.path("spare.img"))?)?.update_keys.len(), 2);
     Ok(())
 }
 

@@ -24,6 +24,7 @@ use super::{
         change::{Change, Delivery, Intent},
         edit::Edit,
         output,
+        pending::Stage,
         registry::Registry,
         store,
     },
@@ -66,6 +67,22 @@ impl Request<'_> {
         }
         context.say(&format!("The token of {} is up to date. The board needs no new settings", before.name));
         Ok(())
+    }
+
+    /// Confirms the pending settings of a file, which the user has flashed. Returns whether there were any.
+    pub fn confirm_flashed(&self, context: &mut Context<'_>, registry: &mut Registry) -> Result<bool, Error> {
+        let mut board = registry.board(&self.name)?;
+        registry.check(&board, self.intent)?;
+        let record = &mut board.record;
+        if !record.pending.as_ref().is_some_and(|pending| pending.stage == Stage::Written) {
+            return Ok(false);
+        }
+        let (name, changed) = (record.name.clone(), record.changed_by_image());
+        record.confirm_pending();
+        registry.save(&mut board).map_err(Error::unfinished(&name))?;
+        let changed = if changed.is_empty() { String::new() } else { format!(": {}", changed.join(", ")) };
+        context.say(&format!("The record of {name} has the settings of its newest file{changed}"));
+        Ok(true)
     }
 
     /// Writes the image to a file.
@@ -209,7 +226,7 @@ impl Request<'_> {
         drop(registry);
         let report = joined.unwrap_or_else(|| start(context)).map_err(|why| {
             let mut text = format!("{why}\nThe change to {name} stays.");
-            if !change.board.record.pending_names().is_empty() {
+            if !change.board.record.changed_by_image().is_empty() {
                 text += " Its new settings are pending until it joins. A later change starts from the former ones.";
             }
             text

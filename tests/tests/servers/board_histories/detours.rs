@@ -132,7 +132,7 @@ impl User {
         Ok(())
     }
 
-    fn has_pending_password(&self, name: &str) -> Result<bool> {
+    pub fn has_pending_password(&self, name: &str) -> Result<bool> {
         Ok(self.cluster.run(&format!("device show {name}"))?.contains("(another one)"))
     }
 

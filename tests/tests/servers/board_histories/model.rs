@@ -192,6 +192,12 @@ impl User {
         board.facts.settle(&named);
         board.facts.check_image(&hardware.image)?;
         board.has_pending = is_by_file;
+        // -pending would also bring the password of an earlier file, which no board has got.
+        let has_other_password = is_by_file && named.password.is_empty() && self.has_pending_password(name)?;
+        if has_other_password || is_by_file && self.rng.below(2) == 0 {
+            check(self.run(&format!("device set {name} -flashed"))? == End::Success, || "-flashed has failed".into())?;
+            board.has_pending = false;
+        }
         let key = MoreSettings::decode(&hardware.image)?.update_keys[0];
         check(old_key.is_none_or(|old| old == key), || format!("{name} has got a retired update key"))?;
         if task == Task::Replace {

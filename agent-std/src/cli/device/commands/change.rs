@@ -56,7 +56,11 @@ pub(crate) const SET: Spec = Spec {
             let command = command.mut_arg("site", |flag| {
                 flag.help("Without names: select the boards of this site. With names: bind them to it, and hide other sites from them.")
             });
-            command.args([unset(), flags::advanced(replace_key)])
+            let flashed = flags::switch(
+                "flashed",
+                "Only confirm the pending settings, because you have flashed the board with its newest file of -out.",
+            );
+            command.args([unset(), flags::advanced(flashed), flags::advanced(replace_key)])
         },
         run: |context, matches| run(context, matches, Selection::read(matches, true)?, Intent::Set),
     },
@@ -109,6 +113,7 @@ pub(crate) const ROTATE: Spec = Spec {
     ours: true,
 };
 
+const FLASHED_ALONE: &str = "-flashed only confirms what is pending. Make a further change with another command";
 const ONLY_FOR_CABLE: &str = "is only for the cable, and for emulated boards";
 
 /// How the settings reach a board.
@@ -158,7 +163,11 @@ fn unset() -> Arg {
 fn run(context: &mut Context<'_>, matches: &ArgMatches, selection: Selection, intent: Intent) -> Outcome {
     output_file::keep_messages_out(context, flags::value(matches, "out"));
     let route = route(matches)?;
-    let one = selection.single().filter(|_| !flags::is_given(matches, "dry-run"));
+    let is_flashed = flags::is_given(matches, "flashed");
+    let one = selection.single().filter(|_| !flags::is_given(matches, "dry-run") && !is_flashed);
+    if is_flashed && route != Route::Default {
+        return Err(FLASHED_ALONE.into());
+    }
     if one.is_none() && route != Route::Default {
         return Err("A file or the cable is for one NAME, and has no -dry-run".into());
     }
@@ -219,7 +228,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, selection: Selection, in
         }
         Route::Cable | Route::Default => {
             flags::refuse(matches, &air_flags(), "has no effect on an emulated board")?;
-            Ok(job.by_cable(context, &mut registry, name, None)?)
+            Ok(job.by_cable(context, &mut registry, name, false, None)?)
         }
     }
 }
@@ -236,6 +245,9 @@ fn read_edit(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) ->
 impl<'a> Job<'a> {
     /// Changes boards without a cable. `is_fleet`: the user has not asked for exactly one.
     fn change_all(&self, context: &mut Context<'_>, names: &[String], is_fleet: bool) -> Outcome {
+        if flags::is_given(self.matches, "flashed") {
+            return self.confirm_flashed(context, names);
+        }
         if is_fleet {
             self.edit.check_shared()?;
         }
@@ -251,7 +263,7 @@ impl<'a> Job<'a> {
             flags::refuse(self.matches, &["timeout"], ONLY_FOR_CABLE)?;
         }
         let options = if real.is_empty() { None } else { Some(self.options(context)?) };
-        let left_out = self.change_emulated(context, &emulated)?;
+        let left_out = self.change_emulated(context, &emulated, is_fleet)?;
         match options {
             Some(options) => self.air(is_fleet).run(context, &real, left_out, options),
             None => air::fail_for(left_out),
@@ -259,7 +271,12 @@ impl<'a> Job<'a> {
     }
 
     /// Restarts emulated boards with the change, one after the other. Returns those that have failed, and why.
-    fn change_emulated(&self, context: &mut Context<'_>, names: &[String]) -> Result<BTreeMap<String, String>, Error> {
+    fn change_emulated(
+        &self,
+        context: &mut Context<'_>,
+        names: &[String],
+        is_fleet: bool,
+    ) -> Result<BTreeMap<String, String>, Error> {
         let mut failed = BTreeMap::new();
         if names.is_empty() {
             return Ok(failed);
@@ -271,7 +288,7 @@ impl<'a> Job<'a> {
         }
         let (mut registry, interrupt) = (Registry::read(self.access)?, Interrupt::listen()?);
         for name in names {
-            if let Err(error) = self.by_cable(context, &mut registry, name, Some(&interrupt)) {
+            if let Err(error) = self.by_cable(context, &mut registry, name, is_fleet, Some(&interrupt)) {
                 if interrupt.has_come() {
                     return Err(error);
                 }
@@ -285,11 +302,38 @@ impl<'a> Job<'a> {
     fn change_rights(&self, context: &mut Context<'_>, names: &[String]) -> Outcome {
         flags::refuse(self.matches, &air_flags(), "has no effect, because no board needs new settings for this")?;
         if flags::is_given(self.matches, "dry-run") {
+            let mut registry = Registry::read(self.access)?;
+            error::all(names.iter().map(|name| {
+                let mut board = registry.board(name)?;
+                registry.plan_rights(&mut board, &self.edit)
+            }))?;
             context.say(&format!("Dry run: {} would get other rights, and no settings", names::count(names.len())));
             return Ok(());
         }
         let mut registry = Registry::lock(self.access)?;
         error::all(names.iter().map(|name| self.request(name).in_cluster(context, &mut registry)))
+    }
+
+    fn confirm_flashed(&self, context: &mut Context<'_>, names: &[String]) -> Outcome {
+        if self.edit.names_settings() || self.edit.names_rights() {
+            return Err(FLASHED_ALONE.into());
+        }
+        flags::refuse(
+            self.matches,
+            &[air_flags(), vec!["dry-run", "timeout"]].concat(),
+            "has no effect with -flashed",
+        )?;
+        let mut registry = Registry::lock(self.access)?;
+        let mut without_file = Vec::new();
+        let outcome = error::all(names.iter().map(|name| {
+            let has_file = self.request(name).confirm_flashed(context, &mut registry)?;
+            without_file.extend((!has_file).then(|| name.clone()));
+            Ok(())
+        }));
+        if !without_file.is_empty() {
+            context.say(&format!("These boards have no pending file to confirm: {}", names::some(&without_file)));
+        }
+        outcome
     }
 
     /// Without an `interrupt`, it only listens for Ctrl-C after its questions.
@@ -298,11 +342,15 @@ impl<'a> Job<'a> {
         context: &mut Context<'_>,
         registry: &mut Registry,
         name: &str,
+        is_fleet: bool,
         interrupt: Option<&Interrupt>,
     ) -> Result<(), Error> {
         let board = registry.board(name)?;
         self.edit.check_base(&board.record)?;
         let mut request = self.request(name);
+        if is_fleet {
+            request.edit = self.edit.for_one_of_many(context, &board.record);
+        }
         let hardware = request.connect(context, &registry.nodes, &board.record, &self.cable)?;
         match interrupt {
             Some(interrupt) => request.by_cable(context, &self.cable, &hardware, interrupt),

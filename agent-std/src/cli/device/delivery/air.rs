@@ -1,6 +1,6 @@
 //! Sends a change to running boards, group by group. Each keeps its new settings only if it is healthy with them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use agent_embedded::update::Protection;
 use agent_rollout::Most;
@@ -13,10 +13,10 @@ use crate::cli::{
         names,
         ota::{
             configure::{self, Fate, Options, Outgoing},
+            fleet,
             key::PublicKey,
         },
         record::{
-            Record,
             access::Access,
             change::{Change, Delivery, Intent},
             edit::Edit,
@@ -25,6 +25,7 @@ use crate::cli::{
             values::{PASSWORD, WIFI},
         },
     },
+    health::Snapshot,
 };
 
 /// One change for any number of boards.
@@ -72,7 +73,7 @@ impl Air<'_> {
         if changes.is_empty() {
             return fail_for(left_out);
         }
-        self.prepare_for_password(context, &changes, &mut options);
+        self.prepare_for_password(context, &changes, &mut options)?;
         if is_dry {
             return configure::send(context, self.access, parcels, left_out, options).outcome;
         }
@@ -114,7 +115,7 @@ impl Air<'_> {
                 Error::OtherUpdateKey(name)
             });
         }
-        let edit = self.edit_for(context, &board.record);
+        let edit = if self.is_fleet { self.edit.for_one_of_many(context, &board.record) } else { self.edit.clone() };
         let change = registry.plan(context, &name, board, self.intent, &edit)?;
         output::warn(context, &name, &change.image, Some(&change.planned));
         if let Some(metadata) = registry.nodes.update_metadata(&name) {
@@ -131,34 +132,30 @@ impl Air<'_> {
         Ok((change, parcel))
     }
 
-    /// Returns the edit without Wi-Fi for a board that has none, because a selection may also have boards on Ethernet.
-    fn edit_for(&self, context: &mut Context<'_>, record: &Record) -> Edit {
-        let names_wifi = self.edit.wifi.is_some() || self.edit.wifi_password.is_some();
-        let has_no_wifi = record.current_settings().is_some_and(|settings| settings.wifi.is_empty());
-        if !(self.is_fleet && names_wifi && has_no_wifi) {
-            return self.edit.clone();
-        }
-        context.say(&format!("{} has no Wi-Fi network, and gets none", record.name));
-        Edit { wifi: None, wifi_password: None, ..self.edit.clone() }
-    }
-
     /// A router has one password at a time. So if only that changes, no board could follow a canary: all must get it first, and
     /// none may roll back because another one has failed.
-    fn prepare_for_password(&self, context: &mut Context<'_>, changes: &[Change], options: &mut Options) {
+    fn prepare_for_password(
+        &self,
+        context: &mut Context<'_>,
+        changes: &[Change],
+        options: &mut Options,
+    ) -> Result<(), Error> {
         let changes_only_password = |change: &Change| {
             let names = change.planned.values().differences(&change.before.values());
             names.iter().any(|name| name == PASSWORD) && names.iter().all(|name| name != WIFI)
         };
         if !changes.iter().any(changes_only_password) {
-            return;
+            return Ok(());
         }
+        self.warn_of_absent(context, changes)?;
         let who = match changes {
             [one] => format!("{} leaves", one.planned.name),
             _ if self.has_groups => {
-                return context.complain(
+                context.complain(
                     "Warning: boards get the password in groups, so the router must accept the old and the new one until this \
                      command ends",
                 );
+                return Ok(());
             }
             all => {
                 let limits = &mut options.plan.limits;
@@ -169,10 +166,31 @@ impl Air<'_> {
                 "these boards leave".to_owned()
             }
         };
-        context.say(&format!(
-            "If the router still has the old password: wait until {who} its list of clients, which usually takes seconds. Then \
-             change the password there at once, while this command waits"
-        ));
+        if !options.is_dry {
+            context.say(&format!(
+                "If the router still has the old password: wait until {who} its list of clients, which usually takes seconds. \
+                 Then change the password there at once, while this command waits"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Names the boards that a new password at the router would lock out, while the user can still wait for them.
+    fn warn_of_absent(&self, context: &mut Context<'_>, changes: &[Change]) -> Result<(), Error> {
+        let snapshot =
+            Snapshot::read(context, &self.access.client, None).map_err(Error::request("reading", "the catalog"))?;
+        let present = snapshot.nodes.iter().filter(|node| fleet::board(node, &[]).is_member);
+        let present: BTreeSet<&str> = present.map(|node| node.node.as_str()).collect();
+        let mut absent: Vec<String> = changes.iter().map(|change| change.planned.name.clone()).collect();
+        absent.retain(|name| !present.contains(name.as_str()));
+        if !absent.is_empty() {
+            context.complain(&format!(
+                "Warning: these boards do not answer, and need the cable once the router has the new password: {}. To wait \
+                 for them, press Ctrl-C, and leave the router as it is",
+                names::some(&absent)
+            ));
+        }
+        Ok(())
     }
 
     /// Ends the changes that the boards have kept, and takes back the others.

@@ -191,7 +191,7 @@ impl Update {
             concluded.await.map_err(failed)?;
         }
         cluster.unlock().await;
-        if summary.done > 0 && self.selection.is_all() {
+        if summary.done > 0 {
             self.warn_of_signing_key(context);
         }
         Ok(summary)
@@ -202,8 +202,8 @@ impl Update {
         let Some((next, directory)) = rotations::next_key(&self.manifest).zip(self.directory.as_ref()) else { return };
         if SigningKey::read(directory).is_ok_and(|key| key.is_some_and(|key| key.public != next)) {
             context.complain(&format!(
-                "Warning: the cluster's signing key is not the one that these boards have now. To make it that, pass the next \
-                 key to `{} device key -use`",
+                "Warning: the cluster's signing key is not the one that these boards have now. If new boards are to get theirs, \
+                 pass the next key to `{} device key -use`",
                 context.product.command()
             ));
         }

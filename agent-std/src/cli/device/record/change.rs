@@ -12,7 +12,7 @@ use agent_core::agent::START_KEY;
 
 use super::{
     Record, State,
-    pending::{Pending, Stage},
+    pending::{Draft, Pending, Stage},
     registry::{Board, Registry, Standing},
 };
 use crate::cli::{
@@ -55,6 +55,8 @@ pub struct Change {
     pub hash: String,
     /// Whether the image includes the settings that were pending.
     pub has_pending: bool,
+    /// Its settings together with the pending ones that it leaves out.
+    pub with_earlier: Option<Draft>,
 }
 
 /// What has become of the image of a change.
@@ -83,14 +85,18 @@ impl Change {
         if has_other_token {
             self.before.rotated.take_if(|rotated| *rotated == self.secret);
         }
-        if self.has_pending || self.before.is_pending(&self.hash) {
-            self.before.pending = None;
-        }
+        // The board may run with an earlier file, and have rejected only what this image adds.
+        let is_rejected = |pending: &mut Pending| {
+            let has_them_alone = pending.values() == self.planned.values();
+            pending.image == self.hash || has_them_alone || self.has_pending && pending.stage == Stage::Sent
+        };
+        self.before.pending.take_if(is_rejected);
     }
 
     fn pending(&self, stage: Stage) -> Option<Pending> {
         let Record { settings, wifi_password, seeds, .. } = self.planned.clone();
-        Some(Pending { settings: settings?, wifi_password, seeds, image: self.hash.clone(), stage })
+        let (image, with_earlier) = (self.hash.clone(), self.with_earlier.clone());
+        Some(Pending { settings: settings?, wifi_password, seeds, image, stage, with_earlier })
     }
 
     /// Returns the pending settings of an earlier file, if this image only repeats the confirmed ones. They stay pending until
@@ -233,7 +239,7 @@ impl Registry {
     fn note_delivery(&self, record: &mut Record, before: &Record, intent: Intent, delivery: Delivery) {
         let has_never_joined = self.nodes.is_new(&record.name);
         let awaits_spare = before.pending.as_ref().is_some_and(|pending| pending.stage == Stage::AWAITED);
-        let changed = record.pending_names();
+        let changed = record.changed_by_image();
         match delivery {
             Delivery::Confirmed => return record.confirm_pending(),
             _ if has_never_joined || awaits_spare || intent.is_replacement() => record.install_pending(None),
@@ -247,7 +253,7 @@ impl Registry {
         // provision` converts a board whose -remote was forgotten.
         let is_conversion = changed.iter().any(|name| name == "remote");
         if record.current_settings().is_none() || has_never_joined && !is_conversion {
-            record.confirm_pending();
+            record.confirm_newest();
         }
     }
 

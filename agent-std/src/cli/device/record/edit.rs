@@ -3,13 +3,16 @@
 use serde_json::{Map, Value, json};
 
 use super::{Record, State, take_over::Image};
-use crate::cli::device::{
-    cluster::{policy::Needs, signing_key},
-    error::Error,
-    image::{
-        node_meta,
-        settings::Input,
-        site::{self, Wanted},
+use crate::cli::{
+    context::Context,
+    device::{
+        cluster::{policy::Needs, signing_key},
+        error::Error,
+        image::{
+            node_meta,
+            settings::Input,
+            site::{self, Wanted},
+        },
     },
 };
 
@@ -128,6 +131,26 @@ impl Edit {
             Some(field) => Err(self.invalid(format!("several boards cannot share {field}"))),
             None => Ok(()),
         }
+    }
+
+    /// Returns what concerns one board of several. It may be on Ethernet, and an earlier run may have removed a key of it.
+    pub fn for_one_of_many(&self, context: &mut Context<'_>, record: &Record) -> Edit {
+        let mut edit = self.clone();
+        let Some(settings) = record.current_settings() else { return edit };
+        if settings.wifi.is_empty() && (edit.wifi.is_some() || edit.wifi_password.is_some()) {
+            context.say(&format!("{} has no Wi-Fi network, and gets none", record.name));
+            (edit.wifi, edit.wifi_password) = (None, None);
+        }
+        let pending = if self.has_pending { record.pending_names() } else { Vec::new() };
+        edit.unset.retain(|name| {
+            let Some(key) = name.strip_prefix("node_meta.").or(name.strip_prefix("node-meta.")) else { return true };
+            let has_key = settings.node_meta.contains_key(key) || pending.contains(&format!("node_meta.{key}"));
+            if !has_key {
+                context.say(&format!("{} has no {name} to remove", record.name));
+            }
+            has_key
+        });
+        edit
     }
 
     /// Returns the changed settings.

@@ -16,6 +16,7 @@ use super::{
 use crate::cli::device::{
     cluster::signing_key::{self, SigningKey},
     error::Error,
+    image::settings::Input,
     ota::{key::PublicKey, rotations::Rotations},
 };
 
@@ -32,14 +33,17 @@ impl Record {
             .collect()
     }
 
-    /// Pending settings get the keys too, unless they have others on purpose.
+    /// Pending and displaced settings get the keys too, unless they have others on purpose.
     fn set_update_keys(&mut self, keys: &[PublicKey]) {
         let Some(settings) = &mut self.settings else { return };
         let texts: Vec<String> = keys.iter().map(PublicKey::to_string).collect();
-        if let Some(pending) = &mut self.pending
-            && pending.settings.update_keys == settings.update_keys
-        {
-            pending.settings.update_keys.clone_from(&texts);
+        let mut others: Vec<&mut Input> = self.displaced.iter_mut().map(|it| &mut it.draft.settings).collect();
+        if let Some(pending) = &mut self.pending {
+            others.push(&mut pending.settings);
+            others.extend(pending.with_earlier.as_mut().map(|draft| &mut draft.settings));
+        }
+        for other in others.into_iter().filter(|other| other.update_keys == settings.update_keys) {
+            other.update_keys.clone_from(&texts);
         }
         settings.update_keys = texts;
     }
@@ -56,8 +60,8 @@ impl Registry {
             return Ok(());
         }
         let pending = record.pending.iter().flat_map(|pending| &pending.settings.update_keys);
-        let mut known: Vec<PublicKey> =
-            own.into_iter().chain(pending.filter_map(|text| PublicKey::parse(text))).collect();
+        let pending: Vec<PublicKey> = pending.filter_map(|text| PublicKey::parse(text)).collect();
+        let mut known = [own.as_slice(), &pending].concat();
         known.extend(self.given_key);
         // Only a board that needs the cluster's key is refused if its file is damaged.
         known.extend(self.signing_key().ok().flatten().map(|key| key.public));
@@ -75,6 +79,10 @@ impl Registry {
                     return Ok(());
                 }
             }
+        }
+        // The emergency key is for a board that lies, so only the user's own image takes it from a spare.
+        if keys.len() == 1 && keys != pending {
+            keys.extend(own.get(1).filter(|emergency| **emergency != keys[0]).copied());
         }
         board.record.set_update_keys(&keys);
         Ok(())

@@ -30,7 +30,10 @@ use agent_base::text::hex;
 use agent_core::wire::channel::Keys;
 use serde::{Deserialize, Serialize};
 
-use self::{pending::Pending, revision::Revision};
+use self::{
+    pending::{Displaced, Pending},
+    revision::Revision,
+};
 use super::{cable::model::Kind, image::settings::Input};
 
 /// The content of `board.json`. This is a stored format. It has secrets, so it has no `Debug`.
@@ -53,6 +56,8 @@ pub struct Record {
     /// The settings of a later image, which the board has not confirmed.
     #[serde(default)]
     pub pending: Option<Pending>,
+    #[serde(default)]
+    displaced: Option<Displaced>,
     /// The digests of the [values](values::Values) that later commands have replaced.
     #[serde(default)]
     replaced: BTreeSet<String>,

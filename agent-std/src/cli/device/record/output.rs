@@ -45,7 +45,7 @@ pub fn name_pending(context: &mut Context<'_>, record: &Record) {
     let names = record.pending_names();
     if !names.is_empty() {
         context.say(&format!(
-            "These settings of {} are pending, and a later change only includes them with -pending: {}",
+            "These settings of {0} are pending: {1}. If you flash the file, confirm them with `device set {0} -flashed`",
             record.name,
             names.join(", ")
         ));

@@ -1,6 +1,7 @@
 //! Settings that a board has not confirmed. A change starts from the confirmed ones, unless the user names these.
 //!
 //! ```text
+//!                   ┌──────────────────▶ the user has flashed them ──▶ confirmed
 //!            ┌─▶ Written ─────▶ Sent ──▶ the board keeps them ───────▶ confirmed
 //! a change ──┤                   └─────▶ it rolls back ──────────────▶ discarded
 //!            └─▶ Installed ────────────▶ it registers another start ─▶ confirmed
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Record, State,
+    edit::Edit,
     registry::{Board, Registry},
     store::Store,
     take_over::Image,
@@ -31,13 +33,34 @@ pub struct Pending {
     /// The [hash](super::values::short_hash) of the image.
     pub image: String,
     pub stage: Stage,
+    /// These settings together with earlier pending ones that the image leaves out, so that the user can still ask for those.
+    pub with_earlier: Option<Draft>,
+}
+
+/// Settings without an image. This is a stored format.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Draft {
+    pub settings: Input,
+    pub wifi_password: String,
+}
+
+/// The settings that a later image has replaced before the board first joined. It may have been flashed with them all the same.
+/// This is a stored format.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Displaced {
+    pub draft: Draft,
+    seeds: Vec<String>,
+    /// The hash of the later image. If the board rejects that, these settings count again.
+    by: String,
 }
 
 /// How far an image has got.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// It is in a file. Nothing tells whether a board was flashed with that.
+    /// It is in a file. Only the user can tell whether a board was flashed with that.
     Written,
     /// A command is delivering it, or has ended without a result.
     Sent,
@@ -51,7 +74,18 @@ impl Stage {
 }
 
 impl Pending {
+    /// Returns all that is pending, also from earlier images.
     pub fn values(&self) -> Values {
+        self.with_earlier.as_ref().map_or_else(|| self.image_values(), Draft::values)
+    }
+
+    fn image_values(&self) -> Values {
+        Values::new(&self.settings, &self.wifi_password)
+    }
+}
+
+impl Draft {
+    fn values(&self) -> Values {
         Values::new(&self.settings, &self.wifi_password)
     }
 }
@@ -60,6 +94,26 @@ impl Record {
     /// Returns the names of the pending values that differ from the confirmed ones.
     pub fn pending_names(&self) -> Vec<String> {
         self.pending.as_ref().map(|pending| pending.values().differences(&self.values())).unwrap_or_default()
+    }
+
+    /// Returns the names of the values that the pending image changes.
+    pub fn changed_by_image(&self) -> Vec<String> {
+        self.pending.as_ref().map(|pending| pending.image_values().differences(&self.values())).unwrap_or_default()
+    }
+
+    /// Returns the names of the pending values that a change to the `planned` record leaves out, and the settings that it
+    /// would have with them. `None`: it leaves nothing out.
+    pub(super) fn left_out(&self, edit: &Edit, planned: &Record) -> Option<(Vec<String>, Draft)> {
+        let mut base = self.clone();
+        base.start_from_pending();
+        let earlier = base.settings?;
+        let settings = edit.apply(&earlier).unwrap_or(earlier);
+        let password = edit.wifi_password.clone().unwrap_or(base.wifi_password);
+        let draft = Draft { wifi_password: if settings.wifi.is_empty() { String::new() } else { password }, settings };
+        let mut names = self.pending_names();
+        let differences = draft.values().differences(&planned.values());
+        names.retain(|name| differences.contains(name));
+        (!names.is_empty()).then_some((names, draft))
     }
 
     /// Whether the pending settings are those of the image with this hash.
@@ -75,6 +129,18 @@ impl Record {
             self.announce_pending();
         }
         self.take_pending();
+    }
+
+    /// Confirms an image for a board that has never joined, and remembers what that displaces.
+    pub(super) fn confirm_newest(&mut self) {
+        let image = self.pending.as_ref().filter(|_| !self.changed_by_image().is_empty()).map(|it| it.image.clone());
+        let displaced = image.zip(self.current_settings().cloned()).map(|(by, settings)| {
+            let draft = Draft { settings, wifi_password: self.wifi_password.clone() };
+            Displaced { draft, seeds: self.seeds.clone(), by }
+        });
+        let displaced = displaced.or(self.displaced.take());
+        self.confirm_pending();
+        self.displaced = displaced;
     }
 
     /// Confirms installed settings if the board has registered a start since.
@@ -94,17 +160,28 @@ impl Record {
         }
     }
 
-    /// Replaces the settings by the pending ones, if there are any.
-    pub fn take_pending(&mut self) {
+    /// Replaces the settings by all that is pending, as the base of a change.
+    pub fn start_from_pending(&mut self) {
+        let Some(Pending { settings, wifi_password, seeds, with_earlier, .. }) = self.pending.take() else { return };
+        self.take_draft(with_earlier.unwrap_or(Draft { settings, wifi_password }), seeds);
+    }
+
+    /// Replaces the settings by those of the pending image, if there is one.
+    fn take_pending(&mut self) {
         let Some(Pending { settings, wifi_password, seeds, .. }) = self.pending.take() else { return };
-        self.settings = Some(settings);
-        self.wifi_password = wifi_password;
+        self.take_draft(Draft { settings, wifi_password }, seeds);
+    }
+
+    fn take_draft(&mut self, draft: Draft, seeds: Vec<String>) {
+        self.settings = Some(draft.settings);
+        self.wifi_password = draft.wifi_password;
         self.seeds = seeds;
         self.has_outdated_settings = false;
+        self.displaced = None;
     }
 
     fn announce_pending(&mut self) {
-        if self.pending.is_some() && (self.has_outdated_settings || !self.pending_names().is_empty()) {
+        if self.pending.is_some() && (self.has_outdated_settings || !self.changed_by_image().is_empty()) {
             self.revision.settings = Some(self.revision.advance());
         }
     }
@@ -121,6 +198,7 @@ impl Registry {
         } else {
             self.take_settings(record, image)?;
         }
+        record.displaced = None;
         if record.state == State::Changing {
             record.state = State::InService;
         }
@@ -134,6 +212,11 @@ impl Board {
         let record = &mut self.record;
         if record.is_pending(&image.hash) {
             record.pending = None;
+        }
+        let is_current = record.current_settings().is_some();
+        if let Some(Displaced { draft, seeds, .. }) = record.displaced.take_if(|it| is_current && it.by == image.hash) {
+            record.take_draft(draft, seeds);
+            record.revision.settings = Some(record.revision.advance());
         }
         if has_other_token && record.rotated.as_ref() == Some(&image.secret) {
             record.revoke(&image.secret);

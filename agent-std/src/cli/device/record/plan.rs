@@ -90,7 +90,7 @@ impl Registry {
         let before = board.record.clone();
         let secret = self.choose_token(name, &mut board, intent, edit)?;
         if edit.has_pending {
-            board.record.take_pending();
+            board.record.start_from_pending();
         }
         if let Some(image) = &edit.image {
             self.take_settings(&mut board.record, image)?;
@@ -137,14 +137,16 @@ impl Registry {
                 settings.seeds.join(", ")
             ));
         }
-        if intent != Intent::Add && !edit.has_pending && edit.image.is_none() {
-            warn_of_pending(context, &before, record);
+        let starts_from_confirmed = intent != Intent::Add && !edit.has_pending && edit.image.is_none();
+        let (left_out, with_earlier) = before.left_out(edit, record).filter(|_| starts_from_confirmed).unzip();
+        if let Some(names) = left_out {
+            warn_of_pending(context, &before, &names);
         }
         self.check_site(&board)?;
         self.defaults()?.warn_of_servers(context)?;
         let planned = Record { pending: None, ..std::mem::replace(&mut board.record, before.clone()) };
         let (hash, has_pending) = (short_hash(&image), edit.has_pending);
-        Ok(Change { board, before, planned, intent, secret, image, hash, has_pending })
+        Ok(Change { board, before, planned, intent, secret, image, hash, has_pending, with_earlier })
     }
 
     /// Whether an image has the settings of its board's record, or the pending ones.
@@ -171,7 +173,8 @@ impl Registry {
                 keys.join(", ")
             ));
         }
-        if intent.is_replacement() { self.check_not_retired(&board.record) } else { Ok(()) }
+        let is_for_new_hardware = intent.is_replacement() || self.nodes.is_new(name);
+        if is_for_new_hardware { self.check_not_retired(&board.record) } else { Ok(()) }
     }
 
     /// Changes only the site and the rules, of which the board itself need not know.
@@ -286,19 +289,14 @@ impl Registry {
     }
 }
 
-/// Names the pending values that the `planned` record leaves out. The board may have been flashed with them.
-fn warn_of_pending(context: &mut Context<'_>, before: &Record, planned: &Record) {
-    let changed = planned.values().differences(&before.values());
-    let mut left_out = before.pending_names();
-    left_out.retain(|name| !changed.contains(name));
-    if !left_out.is_empty() {
-        context.complain(&format!(
-            "Warning: {} has not confirmed these pending settings, so this change leaves them out: {}. To include them, add \
-             -pending",
-            before.name,
-            left_out.join(", ")
-        ));
-    }
+/// Names the pending values that a change leaves out. The board may have been flashed with them.
+fn warn_of_pending(context: &mut Context<'_>, record: &Record, left_out: &[String]) {
+    context.complain(&format!(
+        "Warning: {} has not confirmed these pending settings, so this change leaves them out: {}. To include them, repeat it \
+         with -pending, before the board runs with this change",
+        record.name,
+        left_out.join(", ")
+    ));
 }
 
 impl Board {
@@ -334,7 +332,7 @@ impl Record {
 
     /// Adds the rules for what the user has `named`, and for what the settings need `now`, but did not need `before`. No rule
     /// is removed, because the board may roll back to its old settings. None returns that the user has removed by hand.
-    pub(super) fn allow(&mut self, mut named: Needs, before: Needs, now: Needs) {
+    pub fn allow(&mut self, mut named: Needs, before: Needs, now: Needs) {
         let is_new = self.rules.is_empty() || self.state == State::Adding;
         if is_new && named.services.is_empty() {
             named.services.push(policy::STOCK_SERVICE.to_owned());

@@ -81,7 +81,7 @@ impl Seeds {
         let command = context.product.command();
         context.complain(&format!(
             "Warning: these remote boards only know one server, and fail while it is down: {}. `{command} device set NAME...` \
-             gives them the addresses of all",
+             gives them the addresses of all. If you flash them with files of -out, confirm that with -flashed",
             names::some(&self.with_one_server)
         ));
         if !self.with_own_seed.is_empty() {

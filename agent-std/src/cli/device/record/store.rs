@@ -251,7 +251,9 @@ mod tests {
     fn format_2_is_read() {
         let record = parse(Path::new("board.json"), include_str!("fixtures/board-2.json")).unwrap();
         assert_eq!(record.seeds, ["10.0.0.1:8300"]);
-        assert_eq!(record.pending_names(), ["wifi", "wifi_password"]);
+        assert_eq!(record.changed_by_image(), ["wifi", "wifi_password"]);
+        assert_eq!(record.pending_names(), ["node_meta.room", "wifi", "wifi_password"]);
+        assert_eq!(record.displaced.as_ref().unwrap().draft.settings.wifi, "stable");
         assert!(record.was_replaced("site", "bolt") && !record.was_replaced("site", "acme"));
     }
 

@@ -242,6 +242,7 @@ impl Registry {
         record.seeds.clone_from(&image.seeds);
         record.has_outdated_settings = false;
         record.pending = None;
+        record.displaced = None;
         Ok(())
     }
 

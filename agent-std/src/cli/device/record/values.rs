@@ -90,7 +90,11 @@ impl Record {
             let cell = cell.to_ascii_lowercase();
             Some(&cell) != self.site.as_ref() && (self.was_replaced(SITE, &cell) || self.was_replaced(SITE, ANY_SITE))
         };
-        if edit.site == Wanted::Unchanged && site.take_if(is_former).is_some() {
+        // The command with the table may be just as old, and a site takes effect without an image.
+        if matches!(&edit.site, Wanted::Site(flag) if self.was_replaced(SITE, flag)) {
+            (edit.site, *site) = (Wanted::Unchanged, None);
+            dropped.push(SITE.to_owned());
+        } else if edit.site == Wanted::Unchanged && site.take_if(is_former).is_some() {
             dropped.push(SITE.to_owned());
         }
         dropped

@@ -7,7 +7,7 @@ use super::{Target, rows::Row};
 use crate::cli::{
     context::{Context, Outcome},
     device::{
-        cluster::remote,
+        cluster::{policy::Needs, remote},
         error::{self, Error},
         image::settings::Input,
         names,
@@ -25,7 +25,8 @@ use crate::cli::{
 
 /// What happens for one row.
 enum Step {
-    Change(Box<Change>),
+    /// `is_partial`: it leaves out cells that a later command has replaced.
+    Change { change: Box<Change>, is_partial: bool },
     /// A table skips a board that exists.
     Exists,
     /// It also skips one that was removed.
@@ -40,11 +41,12 @@ pub fn provision(
     target: &Target,
 ) -> Outcome {
     let (mut changes, mut rows) = (Vec::new(), Vec::new());
-    let (mut existing, mut removed) = (Vec::new(), Vec::new());
+    let (mut existing, mut removed, mut newer) = (Vec::new(), Vec::new(), Vec::new());
     for mut row in all {
         let path = target.path(&row);
         match plan(context, registry, &mut row, intent, path.as_deref()).map_err(|error| row.locate(error))? {
-            Step::Change(change) => {
+            Step::Change { change, is_partial } => {
+                newer.extend(is_partial.then(|| row.name().to_owned()));
                 changes.push(*change);
                 rows.push(row);
             }
@@ -78,6 +80,13 @@ pub fn provision(
         let changed =
             if intent == Intent::Add { String::new() } else { format!(", changed: {}", changes.len() - added) };
         context.say(&format!("Boards added: {added}{changed}, skipped: {}", existing.len() + removed.len()));
+    }
+    if !newer.is_empty() {
+        context.complain(&format!(
+            "Warning: these boards do not get all of their rows, because those have former settings: {}. To return to such \
+             a setting, use `device set`",
+            names::some(&newer)
+        ));
     }
     Ok(())
 }
@@ -167,19 +176,17 @@ fn plan(
     if lacks_mode {
         row.edit.fields.insert("remote".to_owned(), json!(false));
     }
-    if row.is_of_table && intent != Intent::Add {
-        let dropped = row.drop_replaced(&board.record).join(", ");
-        if !dropped.is_empty() {
-            context.complain(&format!(
-                "Warning: the table may be older than a change of {name}, which keeps: {dropped}. `device set` changes that"
-            ));
-        }
+    let dropped = if row.is_of_table && intent != Intent::Add { row.drop_replaced(&board.record) } else { Vec::new() };
+    if !dropped.is_empty() {
+        let names = dropped.join(", ");
+        context.complain(&format!("Warning: the table may be older than a change of {name}, which keeps: {names}"));
     }
     row.edit = row.whole_edit()?;
     if intent != Intent::Add {
         warn_of_conversion(context, registry, &board.record, &row.edit, lacks_mode);
     }
-    Ok(Step::Change(plan_change(context, registry, &name, board, intent, &mut row.edit)?.into()))
+    let change = plan_change(context, registry, &name, board, intent, &mut row.edit)?.into();
+    Ok(Step::Change { change, is_partial: !dropped.is_empty() })
 }
 
 fn plan_change(
@@ -193,7 +200,7 @@ fn plan_change(
     let mut named = edit.apply(&Input::default())?;
     let mut base = board.record.clone();
     if edit.has_pending {
-        base.take_pending();
+        base.start_from_pending();
     }
     // In this command, another network without a password is open.
     if !named.wifi.is_empty() && base.settings.as_ref().is_some_and(|settings| settings.wifi != named.wifi) {
@@ -233,6 +240,9 @@ fn warn_of_skipped(context: &mut Context<'_>, registry: &Registry, board: &Board
     let mut differences = Values::new(&settings, password).differences(&record.values());
     // A word stands for the cluster's key.
     differences.retain(|name| name != "update_keys" || !edit.has_cluster_key());
+    let mut allowed = record.clone();
+    allowed.allow(edit.needs.clone(), Needs::default(), Needs::default());
+    differences.extend((allowed.rules != record.rules).then(|| "rules".to_owned()));
     if !differences.is_empty() {
         context.complain(&format!(
             "Warning: {origin}: {} exists, and keeps its own {}. `device set` changes a board",
