@@ -209,9 +209,13 @@ fn commands_for_many_boards_can_be_repeated_and_old_ones_move_no_board_back() ->
     assert_eq!(fleet.show("b3")?["site"], "bolt");
     has(&fleet.cluster.manage("device provision -service=mqtt -each=acme.csv -out=boards")?, "keeps its own rules")?;
 
-    fleet.cluster.run("device provision -remote -wifi=barn -site=acme -out=off.img off")?;
+    fleet.cluster.run("device provision -remote -wifi=office -site=acme -out=off.img off")?;
     let dry_run = "device set -site=acme -wifi-password-file=password -dry-run";
-    has(&fleet.play(dry_run, None)?.1, "need the cable once the router has the new password: off.")
+    let said = fleet.play(dry_run, None)?.1;
+    has(&said, "need the cable once the router has the new password: off\n")?;
+    has(&said, r#"several networks: "barn" (b1, b2), "office" (off)"#)?;
+    fs::write(fleet.cluster.path("empty"), "\n")?;
+    is_refused(fleet.cluster.run("device set -site=acme -wifi-password-file=empty"), "password is empty")
 }
 
 #[test]

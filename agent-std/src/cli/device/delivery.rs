@@ -2,6 +2,7 @@
 //! over the air.
 
 pub mod air;
+mod password;
 
 use std::{fs, path::Path, time::Duration};
 

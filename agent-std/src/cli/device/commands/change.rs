@@ -10,7 +10,7 @@ use super::{
     selection::{self, Selection},
 };
 use crate::cli::{
-    CommandKind, Spec,
+    CommandKind, Spec, ask,
     client::Client,
     context::{Context, Outcome, single},
     device::{
@@ -189,6 +189,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, selection: Selection, in
     let Some(name) = one else {
         let names = selection.resolve(context, &access, None)?;
         let mut edit = read_edit(context, matches, intent)?;
+        if selection.single().is_none() {
+            confirm_password(context, matches, &edit)?;
+        }
         if selection.is_matching() {
             edit.site = if edit.site == Wanted::NoSite { Wanted::NoSite } else { Wanted::Unchanged };
         }
@@ -240,6 +243,16 @@ fn read_edit(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) ->
     };
     options::read_settings_file(context, matches, &mut edit)?;
     Ok(edit)
+}
+
+/// Asks again for a hidden password, because a typing error would take many boards off the network.
+fn confirm_password(context: &mut Context<'_>, matches: &ArgMatches, edit: &Edit) -> Result<(), Error> {
+    let Some(password) = &edit.wifi_password else { return Ok(()) };
+    let was_typed = flags::value(matches, "wifi-password-file") == Some("-") && context.terminal.can_ask;
+    if was_typed && ask::secret(context, "Wi-Fi password again")? != *password {
+        return Err("The two passwords differ. Nothing was changed".into());
+    }
+    Ok(())
 }
 
 impl<'a> Job<'a> {
@@ -307,7 +320,12 @@ impl<'a> Job<'a> {
                 let mut board = registry.board(name)?;
                 registry.plan_rights(&mut board, &self.edit)
             }))?;
-            context.say(&format!("Dry run: {} would get other rights, and no settings", names::count(names.len())));
+            let what = match &self.edit.site {
+                Wanted::Site(site) => format!("be bound to the site {site}"),
+                Wanted::NoSite => "see all sites".to_owned(),
+                Wanted::Unchanged => "get other rights".to_owned(),
+            };
+            context.say(&format!("Dry run: {} would {what}, and get no settings", names::count(names.len())));
             return Ok(());
         }
         let mut registry = Registry::lock(self.access)?;

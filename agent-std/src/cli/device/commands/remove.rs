@@ -69,7 +69,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let datacenter = flags::value(matches, "datacenter").filter(|name| !name.is_empty());
     let names = selection.resolve(context, &access, datacenter)?;
     if flags::is_on(matches, "dry-run") {
-        context.say(&format!("Dry run: this would remove each of these that exists: {}", names::some(&names)));
+        context.say(&format!(
+            "Dry run: this would remove each of these that is a board or device: {}",
+            names::some(&names)
+        ));
         return Ok(());
     }
     if selection.is_matching() && !flags::is_on(matches, "yes") {

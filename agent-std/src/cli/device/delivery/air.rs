@@ -1,9 +1,8 @@
 //! Sends a change to running boards, group by group. Each keeps its new settings only if it is healthy with them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use agent_embedded::update::Protection;
-use agent_rollout::Most;
 
 use super::Request;
 use crate::cli::{
@@ -13,7 +12,6 @@ use crate::cli::{
         names,
         ota::{
             configure::{self, Fate, Options, Outgoing},
-            fleet,
             key::PublicKey,
         },
         record::{
@@ -22,10 +20,8 @@ use crate::cli::{
             edit::Edit,
             output,
             registry::Registry,
-            values::{PASSWORD, WIFI},
         },
     },
-    health::Snapshot,
 };
 
 /// One change for any number of boards.
@@ -73,7 +69,7 @@ impl Air<'_> {
         if changes.is_empty() {
             return fail_for(left_out);
         }
-        self.prepare_for_password(context, &changes, &mut options)?;
+        self.prepare_for_password(context, &changes, &left_out, &mut options)?;
         if is_dry {
             return configure::send(context, self.access, parcels, left_out, options).outcome;
         }
@@ -130,67 +126,6 @@ impl Air<'_> {
         }
         let parcel = Outgoing::new("the new image", change.image.clone(), None)?;
         Ok((change, parcel))
-    }
-
-    /// A router has one password at a time. So if only that changes, no board could follow a canary: all must get it first, and
-    /// none may roll back because another one has failed.
-    fn prepare_for_password(
-        &self,
-        context: &mut Context<'_>,
-        changes: &[Change],
-        options: &mut Options,
-    ) -> Result<(), Error> {
-        let changes_only_password = |change: &Change| {
-            let names = change.planned.values().differences(&change.before.values());
-            names.iter().any(|name| name == PASSWORD) && names.iter().all(|name| name != WIFI)
-        };
-        if !changes.iter().any(changes_only_password) {
-            return Ok(());
-        }
-        self.warn_of_absent(context, changes)?;
-        let who = match changes {
-            [one] => format!("{} leaves", one.planned.name),
-            _ if self.has_groups => {
-                context.complain(
-                    "Warning: boards get the password in groups, so the router must accept the old and the new one until this \
-                     command ends",
-                );
-                return Ok(());
-            }
-            all => {
-                let limits = &mut options.plan.limits;
-                limits.canary = all.len();
-                limits.most = Most::Boards(all.len());
-                limits.tolerate = all.len();
-                context.say("A router has only one password, so all boards get it at once, without a canary");
-                "these boards leave".to_owned()
-            }
-        };
-        if !options.is_dry {
-            context.say(&format!(
-                "If the router still has the old password: wait until {who} its list of clients, which usually takes seconds. \
-                 Then change the password there at once, while this command waits"
-            ));
-        }
-        Ok(())
-    }
-
-    /// Names the boards that a new password at the router would lock out, while the user can still wait for them.
-    fn warn_of_absent(&self, context: &mut Context<'_>, changes: &[Change]) -> Result<(), Error> {
-        let snapshot =
-            Snapshot::read(context, &self.access.client, None).map_err(Error::request("reading", "the catalog"))?;
-        let present = snapshot.nodes.iter().filter(|node| fleet::board(node, &[]).is_member);
-        let present: BTreeSet<&str> = present.map(|node| node.node.as_str()).collect();
-        let mut absent: Vec<String> = changes.iter().map(|change| change.planned.name.clone()).collect();
-        absent.retain(|name| !present.contains(name.as_str()));
-        if !absent.is_empty() {
-            context.complain(&format!(
-                "Warning: these boards do not answer, and need the cable once the router has the new password: {}. To wait \
-                 for them, press Ctrl-C, and leave the router as it is",
-                names::some(&absent)
-            ));
-        }
-        Ok(())
     }
 
     /// Ends the changes that the boards have kept, and takes back the others.

@@ -64,6 +64,14 @@ pub fn provision(
     if !changes.is_empty() {
         deliver(context, registry, &mut changes, &rows, target)?;
     }
+    let lacks_key = |(change, row): (&Change, &Row)| {
+        change.intent == Intent::Add && change.planned.update_keys().is_empty() && !row.edit.names_keys()
+    };
+    if changes.iter().zip(&rows).any(lacks_key) {
+        context.hint(
+            "a board without an update key needs the cable for each change. `device key` creates one for new boards",
+        );
+    }
     if !existing.is_empty() {
         context.say(&format!(
             "Skipped, because they exist: {}. `device set NAME -out=FILE` makes the image of one again",
