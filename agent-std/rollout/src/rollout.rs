@@ -140,6 +140,11 @@ impl Rollout {
         matches!(self.states.get(name), Some(State::Watched(_) | State::Done | State::FailedLater(_)))
     }
 
+    /// Whether a board itself has failed. One that rolls back because of another board has not.
+    pub fn has_failed(&self, name: &str) -> bool {
+        self.states.get(name).is_some_and(State::is_failure)
+    }
+
     /// Whether the round has ended.
     pub fn is_over(&self) -> bool {
         self.is_over

@@ -176,6 +176,25 @@ fn settings_that_a_file_leaves_out_can_be_named_afterwards_and_flashed_ones_conf
     has(&fleet.cluster.run("device set -site=acme -flashed")?, "no pending file to confirm: b2, b3")?;
     let shown = fleet.show("b1")?;
     assert!(shown["wifi"] == "shed" && shown["pending"].is_null(), "{shown}");
+
+    // The newest file counts, also if it only repeats the confirmed settings.
+    for line in ["-wifi=typo -out=first.img", "-out=second.img", "-flashed"] {
+        fleet.cluster.run(&format!("device set b3 {line}"))?;
+    }
+    assert_eq!(fleet.show("b3")?["wifi"], "barn");
+    Ok(())
+}
+
+#[test]
+fn a_copy_of_the_confirmed_settings_does_not_outdate_the_image_of_a_table() -> Result<()> {
+    let mut fleet = Fleet::start()?;
+    fs::write(fleet.cluster.path("b1.csv"), "name,remote,meta.room\nb1,yes,hall\n")?;
+    fleet.cluster.run("device provision -keep-token -each=b1.csv -out=boards")?;
+    fleet.cluster.run("device set b1 -out=copy.img")?;
+    fleet.boards[0].rejects = true;
+    fleet.run("device configure -each=b1.csv boards", false, &["0 of 1 boards have the new settings; failed: 1"])?;
+    let shown = fleet.show("b1")?;
+    assert!(shown["node_meta"]["room"] == "attic" && shown["pending"].is_null(), "{shown}");
     Ok(())
 }
 
@@ -189,8 +208,10 @@ fn a_board_that_rejects_its_newest_image_has_joined_with_the_one_before() -> Res
     board.rejects = true;
     board.power_on(&fleet.cluster)?;
     fleet.boards.push(board);
-    fleet.run("device configure second.img", false, &["0 of 1"])?;
+    fleet.run("device configure second.img", false, &["0 of 1", "has the earlier wifi again"])?;
     assert_eq!(fleet.show("b5")?["wifi"], "barn");
+    fleet.cluster.run("device set b5 -flashed")?;
+    assert_eq!(fleet.show("b5")?["wifi"], "shed");
     Ok(())
 }
 
@@ -207,6 +228,11 @@ fn commands_for_many_boards_can_be_repeated_and_old_ones_move_no_board_back() ->
     let said = fleet.cluster.manage("device provision -keep-token -site=acme -each=acme.csv -out=boards")?;
     has(&said, "do not get all of their rows, because those have former settings: b3")?;
     assert_eq!(fleet.show("b3")?["site"], "bolt");
+    fs::write(fleet.cluster.path("own.csv"), "name,remote\nown,yes\n")?;
+    fleet.cluster.run("device provision -no-site -each=own.csv -out=boards")?;
+    fleet.cluster.run("device set own -site=bolt")?;
+    fleet.cluster.run("device provision -keep-token -no-site -each=own.csv -out=boards")?;
+    assert_eq!(fleet.show("own")?["site"], "bolt");
     has(&fleet.cluster.manage("device provision -service=mqtt -each=acme.csv -out=boards")?, "keeps its own rules")?;
 
     fleet.cluster.run("device provision -remote -wifi=office -site=acme -out=off.img off")?;

@@ -83,6 +83,9 @@ impl Request<'_> {
         registry.save(&mut board).map_err(Error::unfinished(&name))?;
         let changed = if changed.is_empty() { String::new() } else { format!(": {}", changed.join(", ")) };
         context.say(&format!("The record of {name} has the settings of its newest file{changed}"));
+        if board.record.is_rotating() {
+            context.complain(&format!("Warning: the old token of {name} holds until `device rotate` has succeeded"));
+        }
         Ok(true)
     }
 

@@ -169,7 +169,7 @@ fn check(
         if registry.is_revoked(&record, &image.secret) {
             return Err(revoked());
         }
-        if is_of_table && record.admits(&image.secret) && !registry.is_current(&record, image)? {
+        if is_of_table && record.admits(&image.secret) && registry.is_outdated(&record, image)? {
             return Err(Error::OutdatedImage(image.path.clone()));
         }
     }
@@ -199,9 +199,18 @@ fn note(context: &mut Context<'_>, access: &Access, images: &[(String, Image)], 
                 }
                 return Ok(());
             }
-            Fate::Rejected { has_other_token } => {
+            Fate::Rejected { has_other_token, has_failed } => {
                 board.reject_image(image, has_other_token);
+                let has_returned = has_failed && board.record.return_to_displaced(image);
                 registry.save(&mut board)?;
+                if has_returned {
+                    context.complain(&format!(
+                        "Warning: {name} has probably joined with an earlier image than {}, so its record has the earlier {} \
+                         again. If it was flashed with this image, run `device set {name} -flashed`",
+                        image.path,
+                        board.record.changed_by_image().join(", ")
+                    ));
+                }
             }
             Fate::NotSent | Fate::Tried | Fate::MayKeep => {}
         }

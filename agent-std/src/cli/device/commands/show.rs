@@ -151,7 +151,9 @@ fn pending(record: &Record) -> Option<Value> {
         Stage::Installed { last_start: None } => "until the board joins with its newest image",
         _ if settings == json!({}) => return None,
         Stage::Installed { .. } => "until the board joins with what was flashed",
-        Stage::Written => "only written to a file. If the board was flashed with that, run `device set NAME -flashed`",
+        Stage::Written => {
+            "only written to a file. If the board was flashed with the newest one, run `device set NAME -flashed`"
+        }
         Stage::Sent => "sent without a result. If no command runs, repeat it",
     };
     Some(json!({ "state": state, "settings": settings }))

@@ -152,7 +152,7 @@ impl Air<'_> {
                     context.complain(&format!("Warning: both tokens of {name} hold until this command succeeds"));
                     return Ok(());
                 }
-                Fate::Rejected { has_other_token } => change.reject(has_other_token),
+                Fate::Rejected { has_other_token, .. } => change.reject(has_other_token),
                 Fate::Tried | Fate::NotSent => {}
             }
             registry.take_back(change).map_err(Error::unfinished(&name))?;

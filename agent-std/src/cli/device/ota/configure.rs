@@ -66,6 +66,8 @@ pub enum Fate {
     /// The same in a rollout that has ended. `has_other_token`: the board has shown that it does not have the image's token.
     Rejected {
         has_other_token: bool,
+        /// Whether the cause was this board, and not another one.
+        has_failed: bool,
     },
     /// It may have got that order.
     MayKeep,
@@ -249,7 +251,9 @@ pub fn send(
         let fate = match image.fate.get() {
             Fate::NotSent => Fate::NotSent,
             _ if rollout.has_kept(&name) => Fate::Kept,
-            Fate::Tried if rollout.is_over() => Fate::Rejected { has_other_token: image.has_other_token },
+            Fate::Tried if rollout.is_over() => {
+                Fate::Rejected { has_other_token: image.has_other_token, has_failed: rollout.has_failed(&name) }
+            }
             fate => fate,
         };
         (name, fate)

@@ -99,13 +99,6 @@ impl Change {
         Some(Pending { settings: settings?, wifi_password, seeds, image, stage, with_earlier })
     }
 
-    /// Returns the pending settings of an earlier file, if this image only repeats the confirmed ones. They stay pending until
-    /// the board has this image, because it may have been flashed with that file, or may get it by `device configure`.
-    fn undisplaced(&self) -> Option<Pending> {
-        let written = self.before.pending.clone().filter(|pending| pending.stage == Stage::Written);
-        written.filter(|_| self.planned.has_settings_of(&self.before))
-    }
-
     /// For a repeated addition of the same hardware, whose node and member need not make room for it.
     pub fn keep_hardware(&mut self) {
         self.planned.revision.hardware.clone_from(&self.before.revision.hardware);
@@ -115,7 +108,7 @@ impl Change {
 impl Registry {
     /// Writes what the board needs as soon as it has the image. New hardware needs nothing before the commit.
     pub fn begin(&mut self, change: &mut Change) -> Result<(), Error> {
-        let pending = change.undisplaced().or_else(|| change.pending(Stage::Sent));
+        let pending = change.pending(Stage::Sent);
         let Change { board, before, planned, intent, .. } = change;
         match intent {
             Intent::Add => {
@@ -154,7 +147,7 @@ impl Registry {
 
     /// Ends a change whose image was delivered.
     pub fn commit(&mut self, context: &mut Context<'_>, change: &mut Change, delivery: Delivery) -> Result<(), Error> {
-        let (pending, undisplaced) = (change.pending(Stage::Written), change.undisplaced());
+        let pending = change.pending(Stage::Written);
         let Change { board, before, planned, intent, secret, .. } = change;
         let name = board.record.name.clone();
         let is_wanted = if intent.is_replacement() {
@@ -191,9 +184,6 @@ impl Registry {
         if *intent != Intent::Add {
             board.record.pending = pending;
             self.note_delivery(&mut board.record, before, *intent, delivery);
-            if board.record.pending.as_ref().is_some_and(|pending| pending.stage == Stage::Written) {
-                board.record.pending = undisplaced.or(board.record.pending.take());
-            }
         }
         // It stays unknown which settings the board has got from an interrupted command of version 0.4.0.
         if board.record.state != State::Changing || board.record.pending.is_none() {

@@ -42,7 +42,7 @@ pub fn write(context: &mut Context<'_>, registry: Option<&Registry>, images: &[(
 
 /// Says what the record of a board has as pending, after its image was written to a file.
 pub fn name_pending(context: &mut Context<'_>, record: &Record) {
-    let names = record.pending_names();
+    let names = record.changed_by_image();
     if !names.is_empty() {
         context.say(&format!(
             "These settings of {0} are pending: {1}. If you flash the file, confirm them with `device set {0} -flashed`",

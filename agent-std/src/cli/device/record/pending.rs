@@ -143,6 +143,26 @@ impl Record {
         self.displaced = displaced;
     }
 
+    /// Returns to the settings that a rejected image has displaced, if there are any. That is a guess, so those of the image
+    /// stay pending.
+    pub fn return_to_displaced(&mut self, image: &Image) -> bool {
+        let Some(settings) = self.current_settings().cloned() else { return false };
+        let Some(Displaced { draft, seeds, by }) = self.displaced.take_if(|it| it.by == image.hash) else {
+            return false;
+        };
+        self.pending = Some(Pending {
+            settings,
+            wifi_password: self.wifi_password.clone(),
+            seeds: self.seeds.clone(),
+            image: by,
+            stage: Stage::Written,
+            with_earlier: None,
+        });
+        self.take_draft(draft, seeds);
+        self.revision.settings = Some(self.revision.advance());
+        true
+    }
+
     /// Confirms installed settings if the board has registered a start since.
     pub(super) fn follow_start(&mut self, nodes: &Nodes) {
         let Some(Pending { stage: Stage::Installed { last_start }, .. }) = &self.pending else { return };
@@ -213,10 +233,13 @@ impl Board {
         if record.is_pending(&image.hash) {
             record.pending = None;
         }
-        let is_current = record.current_settings().is_some();
-        if let Some(Displaced { draft, seeds, .. }) = record.displaced.take_if(|it| is_current && it.by == image.hash) {
-            record.take_draft(draft, seeds);
-            record.revision.settings = Some(record.revision.advance());
+        let earlier = record.pending_names();
+        if let Some(pending) = &mut record.pending {
+            let rejected = Values::new(&image.settings, &image.wifi_password);
+            // An image also has the cluster's defaults, so only the values that the earlier file was about are compared.
+            pending
+                .with_earlier
+                .take_if(|draft| earlier.iter().all(|name| draft.values().get(name) == rejected.get(name)));
         }
         if has_other_token && record.rotated.as_ref() == Some(&image.secret) {
             record.revoke(&image.secret);

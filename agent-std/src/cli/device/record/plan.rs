@@ -157,6 +157,14 @@ impl Registry {
         Ok(short_hash(&self.edit_settings(&mut record.clone(), &Edit::default(), &image.secret)?) == image.hash)
     }
 
+    /// Whether an image has neither of those, nor the pending settings that a later image has left out.
+    pub fn is_outdated(&mut self, record: &Record, image: &Image) -> Result<bool, Error> {
+        let mut with_earlier = record.clone();
+        with_earlier.start_from_pending();
+        let has_earlier = record.pending.as_ref().is_some_and(|pending| pending.with_earlier.is_some());
+        Ok(!(self.is_current(record, image)? || has_earlier && self.is_current(&with_earlier, image)?))
+    }
+
     /// Checks that the keys in the record are those that the board is to keep.
     fn check_keys(&mut self, context: &mut Context<'_>, board: &Board, intent: Intent) -> Result<(), Error> {
         let (name, keys) = (&board.record.name, board.record.update_keys());

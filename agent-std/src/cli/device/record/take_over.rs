@@ -33,7 +33,7 @@ pub struct Image {
     pub secret: String,
     pub site: Recorded,
     pub settings: Input,
-    wifi_password: String,
+    pub(super) wifi_password: String,
     /// The seeds that a board has with it, also if the settings leave them to the cluster.
     pub(super) seeds: Vec<String>,
 }

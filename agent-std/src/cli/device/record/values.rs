@@ -91,7 +91,7 @@ impl Record {
             Some(&cell) != self.site.as_ref() && (self.was_replaced(SITE, &cell) || self.was_replaced(SITE, ANY_SITE))
         };
         // The command with the table may be just as old, and a site takes effect without an image.
-        if matches!(&edit.site, Wanted::Site(flag) if self.was_replaced(SITE, flag)) {
+        if edit.site != Wanted::Unchanged && self.was_replaced(SITE, &edit.site.or(None).unwrap_or_default()) {
             (edit.site, *site) = (Wanted::Unchanged, None);
             dropped.push(SITE.to_owned());
         } else if edit.site == Wanted::Unchanged && site.take_if(is_former).is_some() {
@@ -122,7 +122,9 @@ impl Record {
 
     fn digests(&self) -> BTreeSet<String> {
         let mut values = self.values();
-        values.0.extend(self.site.clone().map(|site| (SITE.to_owned(), site)));
+        if self.site.is_some() || self.is_admitted() {
+            values.0.insert(SITE.to_owned(), self.site.clone().unwrap_or_default());
+        }
         let keys = self.update_keys().into_iter().filter_map(|key| Some(digest(KEY, &key.id()?.to_string())));
         values.digests().into_iter().chain(keys).collect()
     }
