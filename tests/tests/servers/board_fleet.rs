@@ -162,7 +162,8 @@ fn settings_that_a_file_leaves_out_can_be_named_afterwards_and_flashed_ones_conf
         let second = format!("device {verb} {name} -out=second.img");
         has(&fleet.cluster.manage(&second)?, "leaves them out: wifi, wifi_password")?;
         assert_eq!(wifi_in(&fleet, "second.img")?, "barn/twelve hens");
-        fleet.cluster.run(&format!("{second} -pending"))?;
+        let said = fleet.cluster.manage(&format!("{second} -pending"))?;
+        assert!(!said.contains("password stays"), "{said}");
         assert_eq!(wifi_in(&fleet, "second.img")?, "shed/thirteen geese");
     }
 
@@ -178,9 +179,9 @@ fn settings_that_a_file_leaves_out_can_be_named_afterwards_and_flashed_ones_conf
     assert!(shown["wifi"] == "shed" && shown["pending"].is_null(), "{shown}");
 
     // The newest file counts, also if it only repeats the confirmed settings.
-    for line in ["-wifi=typo -out=first.img", "-out=second.img", "-flashed"] {
-        fleet.cluster.run(&format!("device set b3 {line}"))?;
-    }
+    fleet.cluster.run("device set b3 -wifi=typo -out=first.img")?;
+    fleet.cluster.run("device set b3 -out=second.img")?;
+    has(&fleet.cluster.manage("device set b3 -flashed")?, "are discarded: wifi")?;
     assert_eq!(fleet.show("b3")?["wifi"], "barn");
     Ok(())
 }
@@ -192,6 +193,10 @@ fn a_copy_of_the_confirmed_settings_does_not_outdate_the_image_of_a_table() -> R
     fleet.cluster.run("device provision -keep-token -each=b1.csv -out=boards")?;
     fleet.cluster.run("device set b1 -out=copy.img")?;
     fleet.boards[0].rejects = true;
+    // A rollback of the copy says nothing about the settings that it leaves out.
+    fleet.run("device configure copy.img", false, &["0 of 1"])?;
+    assert_eq!(fleet.show("b1")?["pending"]["settings"]["node_meta.room"], "hall");
+
     fleet.run("device configure -each=b1.csv boards", false, &["0 of 1 boards have the new settings; failed: 1"])?;
     let shown = fleet.show("b1")?;
     assert!(shown["node_meta"]["room"] == "attic" && shown["pending"].is_null(), "{shown}");

@@ -79,10 +79,17 @@ impl Request<'_> {
             return Ok(false);
         }
         let (name, changed) = (record.name.clone(), record.changed_by_image());
+        let left_out: Vec<String> = record.pending_names().into_iter().filter(|it| !changed.contains(it)).collect();
         record.confirm_pending();
         registry.save(&mut board).map_err(Error::unfinished(&name))?;
         let changed = if changed.is_empty() { String::new() } else { format!(": {}", changed.join(", ")) };
         context.say(&format!("The record of {name} has the settings of its newest file{changed}"));
+        if !left_out.is_empty() {
+            context.complain(&format!(
+                "Warning: these settings of {name} were only in an earlier file, and are discarded: {}",
+                left_out.join(", ")
+            ));
+        }
         if board.record.is_rotating() {
             context.complain(&format!("Warning: the old token of {name} holds until `device rotate` has succeeded"));
         }

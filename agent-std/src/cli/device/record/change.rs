@@ -85,10 +85,11 @@ impl Change {
         if has_other_token {
             self.before.rotated.take_if(|rotated| *rotated == self.secret);
         }
+        let is_discarded = self.before.is_discarded_with(&self.hash);
         // The board may run with an earlier file, and have rejected only what this image adds.
         let is_rejected = |pending: &mut Pending| {
             let has_them_alone = pending.values() == self.planned.values();
-            pending.image == self.hash || has_them_alone || self.has_pending && pending.stage == Stage::Sent
+            is_discarded || has_them_alone || self.has_pending && pending.stage == Stage::Sent
         };
         self.before.pending.take_if(is_rejected);
     }

@@ -121,6 +121,13 @@ impl Record {
         self.pending.as_ref().is_some_and(|pending| pending.image == image)
     }
 
+    /// Whether a rollback of the image with this hash discards the pending settings. If it only repeats the confirmed ones,
+    /// the rollback says nothing about those that it leaves out.
+    pub(super) fn is_discarded_with(&self, image: &str) -> bool {
+        let leaves_all_out = self.changed_by_image().is_empty() && !self.pending_names().is_empty();
+        self.is_pending(image) && !leaves_all_out
+    }
+
     /// Makes the pending settings the confirmed ones. Other copies of the directory learn by the revision that theirs are
     /// outdated.
     pub fn confirm_pending(&mut self) {
@@ -230,7 +237,7 @@ impl Board {
     /// Notes that it has rolled back an image from a file. `has_other_token`: it is certain not to have the image's token.
     pub fn reject_image(&mut self, image: &Image, has_other_token: bool) {
         let record = &mut self.record;
-        if record.is_pending(&image.hash) {
+        if record.is_discarded_with(&image.hash) {
             record.pending = None;
         }
         let earlier = record.pending_names();

@@ -122,8 +122,8 @@ impl Registry {
         }
         let has_other_network =
             before.settings.as_ref().zip(record.settings.as_ref()).is_some_and(|(old, new)| old.wifi != new.wifi);
-        if has_other_network && edit.wifi_password.is_none() && edit.image.is_none() && !record.wifi_password.is_empty()
-        {
+        let keeps_password = !record.wifi_password.is_empty() && record.wifi_password == before.wifi_password;
+        if has_other_network && keeps_password && edit.wifi_password.is_none() && edit.image.is_none() {
             context.complain(
                 "Warning: the Wi-Fi password stays. -wifi-password-file changes it, and is empty for an open network",
             );
