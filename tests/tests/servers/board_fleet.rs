@@ -183,6 +183,9 @@ fn settings_that_a_file_leaves_out_can_be_named_afterwards_and_flashed_ones_conf
     fleet.cluster.run("device set b3 -out=second.img")?;
     has(&fleet.cluster.manage("device set b3 -flashed")?, "are discarded: wifi")?;
     assert_eq!(fleet.show("b3")?["wifi"], "barn");
+
+    fleet.cluster.run("device set b3 -wifi=shed -wifi-password-file=password -out=first.img")?;
+    has(&fleet.cluster.manage("device set b3 -pending -wifi=loft -out=second.img")?, "password stays")?;
     Ok(())
 }
 

@@ -92,6 +92,7 @@ impl Registry {
         if edit.has_pending {
             board.record.start_from_pending();
         }
+        let former_wifi = board.record.settings.as_ref().map(|settings| settings.wifi.clone());
         if let Some(image) = &edit.image {
             self.take_settings(&mut board.record, image)?;
         }
@@ -120,10 +121,9 @@ impl Registry {
         for key in record.settings.iter().flat_map(|settings| edit.kept_keys(settings)) {
             context.say(&format!("{name} keeps {key}, unless `device set -unset={key}` removes it"));
         }
-        let has_other_network =
-            before.settings.as_ref().zip(record.settings.as_ref()).is_some_and(|(old, new)| old.wifi != new.wifi);
-        let keeps_password = !record.wifi_password.is_empty() && record.wifi_password == before.wifi_password;
-        if has_other_network && keeps_password && edit.wifi_password.is_none() && edit.image.is_none() {
+        let has_other_network = former_wifi.zip(record.settings.as_ref()).is_some_and(|(old, new)| old != new.wifi);
+        if has_other_network && edit.wifi_password.is_none() && edit.image.is_none() && !record.wifi_password.is_empty()
+        {
             context.complain(
                 "Warning: the Wi-Fi password stays. -wifi-password-file changes it, and is empty for an open network",
             );
