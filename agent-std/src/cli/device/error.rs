@@ -77,6 +77,10 @@ pub enum Error {
     )]
     CableOnly(String),
     #[error(
+        "{0} has not joined, so it takes no settings over the air. Connect it and use -cable, or write a file with -out"
+    )]
+    NotJoined(String),
+    #[error(
         "{0} is a sleeping device, which cannot receive a key. `device rotate -out=FILE` writes a new one for its \
          settings, and locks the device out until it has that"
     )]

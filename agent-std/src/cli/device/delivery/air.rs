@@ -102,6 +102,9 @@ impl Air<'_> {
         self.edit.check_base(&board.record)?;
         registry.check_air(&board.record)?;
         let name = board.record.name.clone();
+        if registry.nodes.is_new(&name) {
+            return Err(Error::NotJoined(name));
+        }
         let keys = board.record.update_keys();
         let knows_keys = board.record.current_settings().is_some() && board.unknown_key.is_none();
         if knows_keys && !options.replaces_key && !keys.contains(&PublicKey::of(&options.key)) {
