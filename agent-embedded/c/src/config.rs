@@ -152,8 +152,9 @@ impl Plan<'_> {
         if has_network && !network::was_read() {
             logging::warn(&["the static address and Wi-Fi network in the settings have no effect in this firmware"]);
         }
+        // An update key is no mistake, because new boards get that of their cluster by default.
         if self.has_update_keys {
-            logging::warn(&["the update keys in the settings have no effect: the library has no OTA updates"]);
+            logging::info(&["the update keys in the settings are unused: the library has no OTA updates"]);
         }
         if self.settings.seeds.is_empty() {
             logging::warn(&["join is empty: the device waits until another member joins it"]);

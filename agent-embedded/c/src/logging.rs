@@ -20,6 +20,11 @@ pub fn warn(parts: &[&str]) {
     write(2, parts);
 }
 
+/// Logs information, also without the feature `log`.
+pub fn info(parts: &[&str]) {
+    write(3, parts);
+}
+
 /// A number as a part of a line.
 pub fn number(value: usize) -> Text<20> {
     let mut text = Text::EMPTY;

@@ -144,6 +144,7 @@ fn joins_and_obeys(flags: &[&str]) -> Result<()> {
         "INFO thermo: the limit is 20\n",
         "-- reset --",
     ])?;
+    board.wait_for_log("lictor: the update keys in the settings are unused", TIMEOUT)?;
     wait::check(!board.log().contains("no effect") && !board.log().contains(WIFI_PASSWORD), || board.log())
 }
 
