@@ -51,7 +51,7 @@ type Parts = BTreeMap<String, Value>;
 type Covers = fn(part: &str, before: &Value, after: &Value) -> bool;
 
 /// What a stolen board can still do, in the words of `SECURITY.md`.
-const EXCEPTIONS: [(&str, Covers); 7] = [
+const EXCEPTIONS: [(&str, Covers); 8] = [
     ("Disrupt clients and boards.", |part, before, after| {
         let keeps_address =
             before["Node"]["Address"] == after["Node"]["Address"] || after["Services"]["thermo"].is_null();
@@ -61,8 +61,10 @@ const EXCEPTIONS: [(&str, Covers); 7] = [
         part.starts_with("node/") && before.is_null() && after["Services"] == json!({})
     }),
     ("Change the gossip keys.", |part, _, _| part == "keyring"),
-    // These need a server that is down, a rollout, a watch, or an HTTP port that the board can reach. The test has none of them.
+    // These need a server that is down, a change of many boards, a rollout, a watch, or an HTTP port that the board can reach.
+    // The test has none of them.
     ("Remove a server that is down.", |_, _, _| false),
+    ("Join a selection of `-where`,", |_, _, _| false),
     ("Stop rollouts.", |_, _, _| false),
     ("Send events.", |_, _, _| false),
     ("Use its token outside the channel.", |_, _, _| false),
