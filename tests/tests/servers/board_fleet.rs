@@ -244,10 +244,12 @@ fn commands_for_many_boards_can_be_repeated_and_old_ones_move_no_board_back() ->
     has(&fleet.cluster.manage("device provision -service=mqtt -each=acme.csv -out=boards")?, "keeps its own rules")?;
 
     fleet.cluster.run("device provision -remote -wifi=office -site=acme -out=off.img off")?;
+    is_refused(fleet.cluster.run("device set off -node-meta=room:hall"), "off has not joined")?;
+    fleet.run("device set b2 -wifi=office", true, &["1 of 1"])?;
     let dry_run = "device set -site=acme -wifi-password-file=password -dry-run";
     let said = fleet.play(dry_run, None)?.1;
     has(&said, "need the cable once the router has the new password: off\n")?;
-    has(&said, r#"several networks: "barn" (b1, b2), "office" (off)"#)?;
+    has(&said, r#"several networks: "barn" (b1), "office" (b2)"#)?;
     fs::write(fleet.cluster.path("empty"), "\n")?;
     is_refused(fleet.cluster.run("device set -site=acme -wifi-password-file=empty"), "password is empty")
 }
