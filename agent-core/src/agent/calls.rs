@@ -1,7 +1,7 @@
 //! Calls to servers: their connection and their answers. `turns.rs` decides whose call comes next.
 
 use super::{
-    Agent, START_KEY, StreamInput, SyncProblem,
+    Agent, StreamInput, SyncProblem,
     streams::{StreamOutput, Usage},
 };
 use crate::{
@@ -61,7 +61,8 @@ impl Agent<'_> {
             StreamInput::Data(data) => {
                 let meta = self.extra_meta.with(self.node.meta);
                 let node = NodeSettings { meta: &meta, ..self.node };
-                let us = identity(self.config, &node, self.start.as_str(), self.pool.own_address().ip());
+                let reports = self.reports.pairs();
+                let us = identity(self.config, &node, &reports, self.pool.own_address().ip());
                 let (sync, local, dns, watch) = (&mut self.sync, &mut self.local, &mut self.dns, &mut self.watch);
                 self.session.on_data(now, data, &mut |task, item, _| match task {
                     Task::Sync(_) => sync.on_item(item, &us, local),
@@ -220,13 +221,13 @@ impl Agent<'_> {
         let Some(call) = self.sync.next(now, &mut self.rng, self.pool.size(), &mut self.local) else {
             return self.note_problem(now, self.sync.problem());
         };
-        let (extra, start) = (self.extra_meta, self.start);
-        let meta = extra.with(self.node.meta);
+        let (extra, reports) = (self.extra_meta, self.reports);
+        let (meta, reports) = (extra.with(self.node.meta), reports.pairs());
         let node = NodeSettings { meta: &meta, ..self.node };
-        let mut us = identity(self.config, &node, start.as_str(), self.pool.own_address().ip());
+        let mut us = identity(self.config, &node, &reports, self.pool.own_address().ip());
         if self.is_remote() && call != Call::Node {
             // Only a heartbeat can create a remote board's node, so the metadata would be useless traffic.
-            (us.node.meta, us.start.1) = (&[], "");
+            (us.node.meta, us.more_meta) = (&[], &[]);
         }
         let method = self.sync.method(call);
         self.call(Task::Sync(call), method, &|w, sync, local| sync.emit(w, call, &us, local));
@@ -242,7 +243,7 @@ impl Agent<'_> {
         self.coordinate_due = now + interval + self.rng.up_to(interval);
         let coordinate = *self.pool.coordinate();
         let (scope, name) =
-            (identity(self.config, &self.node, "", self.pool.own_address().ip()).scope(""), self.config.pool.name);
+            (identity(self.config, &self.node, &[], self.pool.own_address().ip()).scope(""), self.config.pool.name);
         self.call(Task::Coordinate, Method::CoordinateUpdate, &|w, _, _| {
             request::coordinate(w, &scope, name, &coordinate);
         });
@@ -269,8 +270,11 @@ impl Agent<'_> {
             request::add_sequence(&mut w, arguments, run | seq);
         }
         // The call should always fit: the length of records is checked when they are registered (see `overhead`), and
-        // all other calls are short.
-        let Some(len) = w.finish() else { return self.on_call_lost(now, task) };
+        // all other calls are short. Only the reports about the network have no room of their own.
+        let Some(len) = w.finish() else {
+            self.reports.forget_network();
+            return self.on_call_lost(now, task);
+        };
         self.session.begin(now, task, len);
         let is_usable = self.session.is_open() && (self.session.is_encrypted || !self.may_upgrade(now));
         match self.session.stream {
@@ -286,7 +290,7 @@ impl Agent<'_> {
         let slot = server.and_then(|_| self.streams.open(Usage::Rpc, 0));
         match (server, slot) {
             (Some(server), Some(slot)) => {
-                self.session.connecting(now, server, self.encrypts(now, &server), slot);
+                self.session.connecting(now + self.dial_timeout(), server, self.encrypts(now, &server), slot);
                 self.streams.queue(slot, StreamOutput::Connect);
             }
             _ => {
@@ -299,12 +303,12 @@ impl Agent<'_> {
     }
 }
 
-/// The catalog entry of this node. `start` is the value of [`START_KEY`], or empty.
+/// The catalog entry of this node. `more_meta` is the node metadata that `node` lacks.
 #[inline(never)] // has four callers
 pub(super) fn identity<'a>(
     config: &'a Config<'_>,
     node: &NodeSettings<'a>,
-    start: &'a str,
+    more_meta: &'a [(&'a str, &'a str)],
     ip: IpAddr,
 ) -> Identity<'a> {
     Identity {
@@ -315,7 +319,7 @@ pub(super) fn identity<'a>(
             tagged_addresses: config.tagged_addresses,
             meta: node.meta,
         },
-        start: (START_KEY, start),
+        more_meta,
         datacenter: config.datacenter,
         token: node.token,
         default_token: node.default_token,
@@ -329,8 +333,8 @@ pub(super) fn record_limit(config: &Config<'_>, request: &[u8]) -> usize {
 
 /// Maximum length of a call without its service or check record.
 fn overhead(config: &Config<'_>) -> usize {
-    // The start is only sent in calls without a record.
-    let us = identity(config, &NodeSettings::new(config), "", config.pool.advertise.ip());
+    // The reports are only sent in calls without a record.
+    let us = identity(config, &NodeSettings::new(config), &[], config.pool.advertise.ip());
     let fixed = Writer::measure(|w| {
         request::header(w, u64::MAX, Method::Register);
         request::register(w, &us.scope(""), &us.node, false, &[], &mut core::iter::empty());

@@ -108,15 +108,15 @@ impl<'m> Agent<'m> {
 
     /// The leader may have a request for this agent.
     pub(super) fn on_wake_up(&mut self) {
-        self.control.is_woken = !self.start.is_empty();
+        self.control.is_woken = !self.reports.start.is_empty();
     }
 
     /// Asks for a request, and answers the one that is `answered` unless that is 0.
     #[inline(never)]
     fn poll_requests(&mut self, answered: u64, status: u8) {
         (self.control.is_woken, self.control.is_answering) = (false, answered != 0);
-        let us = identity(self.config, &self.node, "", self.pool.own_address().ip());
-        let (start, (action, from)) = (self.start, unpack(answered));
+        let us = identity(self.config, &self.node, &[], self.pool.own_address().ip());
+        let (start, (action, from)) = (self.reports.start, unpack(answered));
         let log = self.control.log.filter(|_| action == LOGS && status == DONE);
         self.call_named(Task::Poll, POLL, &|w, _, _| {
             let mut entries =

@@ -93,14 +93,18 @@ impl Agent<'_> {
         }
         let meta = extra.with(self.node.meta);
         let node = NodeSettings { meta: &meta, ..self.node };
-        let us = identity(self.config, &node, self.start.as_str(), self.pool.own_address().ip());
+        // These pairs matter more than the reports about the network.
+        let mut reports = self.reports;
+        reports.forget_network();
+        let reports = reports.pairs();
+        let us = identity(self.config, &node, &reports, self.pool.own_address().ip());
         let len = Writer::measure(|w| {
             request::header(w, u64::MAX, Method::Register);
             request::register_with(
                 w,
                 &us.scope(""),
                 &us.node,
-                us.more_meta(),
+                us.more_meta,
                 NodeFields::Replace,
                 &[],
                 &mut core::iter::empty(),

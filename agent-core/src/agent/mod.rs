@@ -15,6 +15,7 @@ mod calls;
 mod channel;
 mod checks;
 mod commands;
+mod contact;
 mod control;
 mod dns;
 #[cfg_attr(not(feature = "watch"), path = "extra_meta_disabled.rs")]
@@ -56,10 +57,10 @@ pub use dns::{Endpoint, FindError, Finder, LookUpSlot, QuerySlot};
 pub use memory::{Memory, REQUEST_MIN, Regions, WATCH_MIN};
 #[doc(hidden)]
 pub use memory::{at_least, given};
-pub use remote::HEARTBEAT_SECS;
+pub use remote::{HEARTBEAT_SECS, LOOK_UP_TIMEOUT};
 #[cfg(feature = "channel")]
 pub use remote_start::{REMOTE_CONNECTIONS, RemoteMemory};
-pub use start::START_KEY;
+pub use start::{OUTAGE_KEY, START_KEY, WIFI_KEY};
 pub use streams::ConnectionSlot;
 
 use crate::{
@@ -83,7 +84,7 @@ use extra_meta::ExtraMeta;
 use gossip::{GOSSIP, Gossip};
 use problem::Problem;
 use remote::Remote;
-use start::Start;
+use start::Reports;
 use streams::{Streams, Usage};
 use turns::Turns;
 use watch::Watch;
@@ -135,7 +136,7 @@ pub struct Agent<'m> {
     channel: Channel,
     problem: Problem,
     control: Control<'m>,
-    start: Start,
+    reports: Reports,
     extra_meta: ExtraMeta,
     #[cfg(feature = "ordering")]
     write_order: Option<ordering::WriteOrder>,
@@ -233,7 +234,7 @@ impl<'m> Agent<'m> {
             channel: Channel::OFF,
             problem: Problem::NONE,
             control: Control::IDLE,
-            start: Start::EMPTY,
+            reports: Reports::EMPTY,
             extra_meta: ExtraMeta::NONE,
             #[cfg(feature = "ordering")]
             write_order: None,

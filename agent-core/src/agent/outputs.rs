@@ -10,7 +10,6 @@ use crate::{
     local::{CheckJob, HTTP, TCP, Url, parse_target},
     net::{NOWHERE, SocketAddr},
     pool::MemberChange,
-    rpc::DIAL,
     serf::NEW_LEADER,
     time::Instant,
 };
@@ -111,7 +110,7 @@ impl Agent<'_> {
                 if is_watch { self.watch.server() } else { (self.session.server.address, self.session.is_encrypted) };
             let purpose = if is_encrypted { Purpose::Gossip } else { Purpose::Rpc };
             let to = if self.is_remote() { self.remote_target() } else { Target::Address(server) };
-            return Output::Connect { id, to, purpose, timeout: DIAL };
+            return Output::Connect { id, to, purpose, timeout: self.dial_timeout() };
         };
         let nowhere = Target::Address(NOWHERE);
         let (to, tls, verify) = match self.local.check_at(index).map(|check| check.job()) {

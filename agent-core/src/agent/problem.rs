@@ -10,7 +10,7 @@ use crate::{
 /// The problem that lasts, and the one that may replace it.
 pub(super) struct Problem {
     current: Option<SyncProblem>,
-    latest: Option<SyncProblem>,
+    pub(super) latest: Option<SyncProblem>,
     /// When `latest` becomes `current`, or when the tag is written again. [`Instant::END`]: there is nothing to do.
     pub(super) due: Instant,
     is_published: bool,

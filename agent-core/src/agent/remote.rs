@@ -16,7 +16,7 @@ use crate::{
     local::parse_target,
     net::NOWHERE,
     pool::MemberStatus,
-    rpc::{ANSWER, Arrival, Failure, Task},
+    rpc::{ANSWER, Arrival, DIAL, Failure, Task},
     rpc_error::ErrorKind,
     time::{Duration, Instant},
     wire::{
@@ -27,6 +27,9 @@ use crate::{
 
 /// The heartbeat intervals that servers accept, in seconds.
 pub const HEARTBEAT_SECS: RangeInclusive<u16> = 10..=900;
+/// How long a driver may look up the host name of a server. A remote agent adds this to the timeout of its connection, so that
+/// a slow DNS server does not use it up.
+pub const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long the connection stays free after a reply, before a heartbeat occupies it. Calls come in series, such as the
 /// chunks of an OTA update, and interrupting a heartbeat costs a round trip.
@@ -58,7 +61,7 @@ enum Leave {
 /// The state of the heartbeats.
 pub(super) struct Remote {
     /// The leader has accepted a heartbeat on the current connection.
-    is_accepted: bool,
+    pub(super) is_accepted: bool,
     leave: Leave,
     boot: u32,
     /// Number of failed connections. With `boot`, it selects the seed.
@@ -117,6 +120,10 @@ impl Remote {
         Some(outcome)
     }
 
+    pub(super) fn has_begun_to_leave(&self) -> bool {
+        self.leave != Leave::No
+    }
+
     fn is_leaving(&self) -> bool {
         matches!(self.leave, Leave::Wanted | Leave::Sent)
     }
@@ -142,6 +149,12 @@ impl Agent<'_> {
     pub(super) fn remote_target(&self) -> Target<'_> {
         // The constructor has checked all seeds.
         parse_target(self.current_seed()).unwrap_or(Target::Address(NOWHERE))
+    }
+
+    /// The timeout of the next connection to a server.
+    pub(super) fn dial_timeout(&self) -> Duration {
+        let has_name = self.is_remote() && matches!(self.remote_target(), Target::Name(..));
+        if has_name { DIAL + LOOK_UP_TIMEOUT } else { DIAL }
     }
 
     /// Boards begin with a random seed, which spreads them over the servers.

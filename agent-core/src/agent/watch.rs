@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     net::SocketAddr,
-    rpc::{ANSWER, Arrival, Session, Task},
+    rpc::{ANSWER, Arrival, DIAL, Session, Task},
     rpc_error::ErrorKind,
     time::{Duration, Instant},
     wire::{
@@ -384,7 +384,7 @@ impl Agent<'_> {
         let Watch { key, key_len, second, updates, known, turn, way, session, .. } = watch;
         let session = if polls { &mut self.session } else { session };
         let name = [stored(key, *key_len), *second, updates.as_str()][*turn];
-        let us = identity(self.config, &self.node, "", self.pool.own_address().ip());
+        let us = identity(self.config, &self.node, &[], self.pool.own_address().ip());
         let (seq, buffer) = session.request_buffer();
         let mut w = Writer::new(buffer);
         request::header(&mut w, seq, Method::KeyValue);
@@ -502,7 +502,7 @@ impl Agent<'_> {
         let slot = server.filter(|_| spare).and_then(|_| self.streams.open(Usage::Watch, 0));
         match (server, slot) {
             (Some(server), Some(slot)) => {
-                self.watch.session.connecting(now, server, self.encrypts(now, &server), slot);
+                self.watch.session.connecting(now + DIAL, server, self.encrypts(now, &server), slot);
                 self.streams.queue(slot, StreamOutput::Connect);
             }
             _ => {

@@ -73,8 +73,8 @@ enum Step {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Identity<'a> {
     pub(crate) node: request::Node<'a>,
-    /// One more pair of node metadata, unless its value is empty.
-    pub(crate) start: (&'a str, &'a str),
+    /// The node metadata that `node` lacks.
+    pub(crate) more_meta: &'a [(&'a str, &'a str)],
     pub(crate) datacenter: &'a str,
     /// Token for calls about the node itself.
     pub(crate) token: &'a str,
@@ -83,11 +83,6 @@ pub(crate) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    /// The node metadata that `node` lacks.
-    pub(crate) fn more_meta(&self) -> &[(&'a str, &'a str)] {
-        if self.start.1.is_empty() { &[] } else { core::slice::from_ref(&self.start) }
-    }
-
     /// Our datacenter with `token`, or with the node's token if `token` is empty.
     pub(crate) fn scope<'t>(&self, token: &'t str) -> request::Scope<'t>
     where
@@ -396,7 +391,7 @@ impl Sync {
                 let service = service.unwrap_or_default();
                 let register = |w: &mut Writer<'_>, fields| {
                     let checks = &mut local.sent_checks();
-                    request::register_with(w, &scope, &us.node, us.more_meta(), fields, service, checks);
+                    request::register_with(w, &scope, &us.node, us.more_meta, fields, service, checks);
                 };
                 let fields = if call == Call::Node {
                     NodeFields::Replace
@@ -429,7 +424,7 @@ impl Sync {
             Item::Node(_, digest) => {
                 self.node_seen = true;
                 let mut ours = node_digest(us.node.id, us.node.tagged_addresses, us.node.meta);
-                ours.fields = ours.fields.wrapping_add(node_digest("", &[], us.more_meta()).fields);
+                ours.fields = ours.fields.wrapping_add(node_digest("", &[], us.more_meta).fields);
                 self.node_in_sync = digest == ours && !self.moved;
                 self.node_denied &= !self.node_in_sync;
             }

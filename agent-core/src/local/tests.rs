@@ -51,7 +51,7 @@ const META: &[(&str, &str)] = &[("rack", "7"), ("empty", "")];
 
 fn us() -> Identity<'static> {
     Identity {
-        start: ("", ""),
+        more_meta: &[],
         node: request::Node {
             id: "6f1e2d3c-0000-4000-8000-000000000001",
             name: "n1",

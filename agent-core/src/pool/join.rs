@@ -366,6 +366,13 @@ impl Pool<'_> {
         self.config.consul_rules && !self.is_server() && self.members.servers() == 0
     }
 
+    /// See [`Agent::reaches_server`](crate::agent::Agent::reaches_server).
+    pub(crate) fn hears_server(&self, now: Instant) -> bool {
+        // Without any network, it would take minutes to declare all members of a large pool failed.
+        let is_deaf = now >= self.periodic.heard + self.config.timing.probe_interval.saturating_mul(5);
+        self.is_leaving() || !(is_deaf || self.is_alone() || self.misses_servers())
+    }
+
     /// Whether we know no other live member.
     pub(super) fn is_alone(&self) -> bool {
         self.members.len() == self.members.gone() + 1

@@ -195,8 +195,8 @@ impl<'m> Session<'m> {
         self.stream
     }
 
-    /// A connection to `server` on stream slot `stream` is being opened.
-    pub(crate) fn connecting(&mut self, now: Instant, server: Candidate, is_encrypted: bool, stream: u16) {
+    /// A connection to `server` on stream slot `stream` is being opened, until `deadline`.
+    pub(crate) fn connecting(&mut self, deadline: Instant, server: Candidate, is_encrypted: bool, stream: u16) {
         self.is_encrypted = is_encrypted;
         if let Some(tunnel) = &mut self.tunnel {
             tunnel.reset(is_encrypted);
@@ -207,7 +207,7 @@ impl<'m> Session<'m> {
         self.server = server;
         self.fresh = true;
         self.sent = 0;
-        self.deadline = now + DIAL;
+        self.deadline = deadline;
     }
 
     /// The connection is open.

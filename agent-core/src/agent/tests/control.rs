@@ -66,7 +66,7 @@ fn the_first_registration_has_the_start_and_is_not_repeated() {
 
     let mut random = || {
         world.agent.report_start(world.now, false);
-        world.agent.start.as_str().to_owned()
+        world.agent.reports.start.as_str().to_owned()
     };
     let (first, second) = (random(), random());
     assert!(first != second && u32::from_str_radix(first.strip_prefix('r').unwrap(), 16).is_ok(), "{first}");

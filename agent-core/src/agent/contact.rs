@@ -1,0 +1,28 @@
+//! Tells a board's driver whether the agent reaches a server, so that it can recover from an outage.
+
+use super::{Agent, SyncProblem, Target};
+
+impl Agent<'_> {
+    /// Whether the network leads to a server. One that refuses the token counts too, and in a plain Serf pool any member does.
+    /// An agent that leaves needs none, so this is then `true`.
+    pub fn reaches_server(&self) -> bool {
+        if !self.is_remote() {
+            return self.pool.hears_server(self.now);
+        }
+        let is_refused = self.problem.latest.is_some_and(|problem| problem != SyncProblem::NoServer);
+        self.remote.is_accepted || self.remote.has_begun_to_leave() || is_refused
+    }
+
+    /// The seed to which a remote agent is connected, or one of the live servers that a gossiping agent knows.
+    pub fn current_server(&self) -> Option<Target<'_>> {
+        if self.is_remote() {
+            return self.remote.is_accepted.then(|| self.remote_target());
+        }
+        self.candidates().next().map(|server| Target::Address(server.address))
+    }
+
+    /// A number from the agent's generator, such as the ID of a driver's DNS query. It is not fit for keys.
+    pub fn random_number(&mut self) -> u32 {
+        self.rng.next_u32()
+    }
+}
