@@ -30,6 +30,12 @@ pub(crate) fn socket_addr(endpoint: IpEndpoint) -> Option<SocketAddr> {
     ip_addr(endpoint.addr).map(|ip| SocketAddr::new(ip, endpoint.port))
 }
 
+/// Converts an address to that of IPv4. Returns `None` for IPv6.
+#[cfg(feature = "host-names")]
+pub(crate) fn v4(endpoint: IpEndpoint) -> Option<core::net::SocketAddrV4> {
+    ip_addr(endpoint.addr).and_then(net::v4).map(|ip| core::net::SocketAddrV4::new(ip, endpoint.port))
+}
+
 /// Converts an IP address to the core's type. Returns `None` for IPv6.
 #[allow(irrefutable_let_patterns, reason = "IPv6 is a feature of the stack that any crate of the firmware can ask for")]
 pub(crate) fn ip_addr(address: IpAddress) -> Option<IpAddr> {

@@ -14,7 +14,8 @@ use embassy_net::Stack;
 use crate::{
     Answer, Host, NetworkEvent, Text,
     clock::{now, wake_at},
-    link::{Destination, Job, Link},
+    link::{Job, Link},
+    resolver::Need,
 };
 
 /// Minimum time between two reports of another machine with our address.
@@ -131,9 +132,14 @@ impl<'a, 'm, H: Host> Dispatcher<'a, 'm, H> {
                     agent.postpone_check(now(), id);
                 }
                 Output::Connect { id, to, purpose, timeout } => {
-                    let to = destination(to).filter(|_| !matches!(purpose, Purpose::Check { tls: Some(_), .. }));
-                    let is_rpc = purpose == Purpose::Rpc;
-                    if !to.is_some_and(|to| link.queue(Job { id, to, is_rpc, deadline: now() + timeout })) {
+                    let is_queued = match (to, purpose) {
+                        (_, Purpose::Check { tls: Some(_), .. }) => false,
+                        (Target::Address(to), _) => {
+                            link.queue(Job { id, to, is_rpc: purpose == Purpose::Rpc, deadline: now() + timeout })
+                        }
+                        (Target::Name(name, port), _) => link.names.ask(link, name, Need::of(id, port, purpose)),
+                    };
+                    if !is_queued {
                         return Step::Refuse(id);
                     }
                 }
@@ -141,7 +147,7 @@ impl<'a, 'm, H: Host> Dispatcher<'a, 'm, H> {
                 Output::Resume { id } => link.touch(id, |slot| slot.stalled.set(false)),
                 Output::Close { id } => link.close(id),
                 Output::Resolve { ticket, name } => {
-                    if !link.names.ask(ticket, name) {
+                    if !link.names.ask(link, name, Need::Seed(ticket)) {
                         return Step::Return(Drained::Unresolved(ticket));
                     }
                 }
@@ -183,17 +189,4 @@ impl<'a, 'm, H: Host> Dispatcher<'a, 'm, H> {
 /// The address that the stack has now.
 fn address(stack: Stack<'_>) -> Option<Ipv4Addr> {
     stack.config_v4().map(|config| config.address.address())
-}
-
-fn destination(to: Target<'_>) -> Option<Destination> {
-    match to {
-        Target::Address(address) => Some(Destination::Address(address)),
-        #[cfg(feature = "names")]
-        Target::Name(name, port) => Some(Destination::Name(name.try_into().ok()?, port)),
-        #[cfg(not(feature = "names"))]
-        Target::Name(name, _) => {
-            crate::fmt::log!(error, "{} is no address, and this firmware cannot look names up", name);
-            None
-        }
-    }
 }

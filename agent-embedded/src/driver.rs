@@ -22,14 +22,20 @@ use crate::{
     dispatch::{Dispatcher, Drained},
     fmt::log,
     link::{Link, SLOTS},
-    names::resolve,
+    names::{NameBuffers, resolve},
+    network::recover,
     tcp::{self, TcpBuffers},
     udp::{DATAGRAM, GOSSIP_TX, Metadata, Sent, Udp, UdpBuffers},
 };
 
-/// Number of sockets that [`run`] opens: three for datagrams, the others for streams, with `tls` one for SNTP, and with
-/// `mdns` one for the search for agents. The stack also needs room for the firmware's own sockets, and for those of DHCP and the name look-up.
-pub const SOCKETS: usize = 3 + SLOTS + cfg!(feature = "tls") as usize + cfg!(feature = "mdns") as usize;
+/// Number of sockets that [`run`] opens: three for datagrams, the others for streams, with `host-names` one for look-ups, with `tls`
+/// one for SNTP, and with `mdns` one for the search for agents. The stack also needs room for the firmware's own sockets, for
+/// that of DHCP, and with `names` for that of embassy-net's DNS client.
+pub const SOCKETS: usize = 3
+    + SLOTS
+    + cfg!(feature = "host-names") as usize
+    + cfg!(feature = "tls") as usize
+    + cfg!(feature = "mdns") as usize;
 
 /// Longest text of a check's result, and longest answer to a query, in bytes.
 pub const OUTPUT: usize = 96;
@@ -86,12 +92,17 @@ pub struct Buffers {
     packet: [u8; DATAGRAM],
     udp: UdpBuffers,
     tcp: [TcpBuffers; SLOTS],
+    names: NameBuffers,
 }
 
 impl Buffers {
     /// Buffers for one agent.
-    pub const EMPTY: Buffers =
-        Buffers { packet: [0; DATAGRAM], udp: UdpBuffers::EMPTY, tcp: [const { TcpBuffers::EMPTY }; SLOTS] };
+    pub const EMPTY: Buffers = Buffers {
+        packet: [0; DATAGRAM],
+        udp: UdpBuffers::EMPTY,
+        tcp: [const { TcpBuffers::EMPTY }; SLOTS],
+        names: NameBuffers::EMPTY,
+    };
 }
 
 /// Runs the agent of `link` on `stack` forever. Call it in a task of its own; the network's runner needs another one.
@@ -101,10 +112,10 @@ impl Buffers {
 /// # Panics
 /// When the stack has no room for [`SOCKETS`] sockets, or when called twice for one link.
 pub async fn run(stack: Stack<'_>, link: &Link<'_>, buffers: &mut Buffers, host: &mut impl Host) -> ! {
-    let Buffers { packet, udp, tcp } = buffers;
+    let Buffers { packet, udp, tcp, names } = buffers;
     #[cfg(feature = "channel")]
     if link.with_agent(|agent| agent.is_remote()) {
-        crate::remote::run(stack, link, tcp, host).await
+        crate::remote::run(stack, link, tcp, names, host).await
     }
     let mut meta = Metadata::EMPTY;
     let udp = Udp::new(stack, link.ports.get(), udp, &mut meta);
@@ -115,9 +126,9 @@ pub async fn run(stack: Stack<'_>, link: &Link<'_>, buffers: &mut Buffers, host:
         (pin!(tcp::run(stack, link, 0, a)), pin!(tcp::run(stack, link, 1, b)), pin!(tcp::run(stack, link, 2, c)));
     let d = pin!(run_watch_socket(stack, link, rest));
     let mut pump = Pump { link, udp, packet, dispatcher: Dispatcher::new(stack, link, host), unsent: None, tries: 0 };
-    let (pump, names) = (pin!(pump.run()), pin!(resolve(stack, link)));
+    let (pump, names, recovery) = (pin!(pump.run()), pin!(resolve(stack, link, names)), pin!(recover(stack, link)));
     // The sockets come after the agent, so that they see its requests at once.
-    let mut all = [apart(pump), apart(a), apart(b), apart(c), apart(d), apart(names)];
+    let mut all = [apart(pump), apart(names), apart(a), apart(b), apart(c), apart(d), apart(recovery)];
     poll_fn(|cx| poll_all(&mut all, cx)).await
 }
 

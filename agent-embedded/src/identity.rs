@@ -126,6 +126,28 @@ pub(crate) fn push_hex(text: &mut StringView, bytes: &[u8]) -> Result<(), Capaci
     digits.map(|digit| char::from(DIGITS[usize::from(digit)])).try_for_each(|digit| text.push(digit))
 }
 
+/// The name of a board whose settings have the name `given`. `None`: that is too long.
+fn node_name(given: &str, mac: [u8; 6]) -> Option<String<64>> {
+    let mut name = String::new();
+    match given {
+        "" => name.push_str("board-").and_then(|()| push_hex(&mut name, &mac[3..])),
+        given => name.push_str(given),
+    }
+    .ok()
+    .map(|()| name)
+}
+
+/// The name that a board sends with DHCP: the first 32 bytes of its node name, with `-` for all but letters and digits.
+/// `given` is the name in its settings.
+pub fn host_name(given: &str, mac: [u8; 6]) -> String<32> {
+    let mut host = String::new();
+    for byte in node_name(given, mac).unwrap_or_default().bytes() {
+        // The rest of a longer name is dropped.
+        let _ = host.push(if byte.is_ascii_alphanumeric() { byte.into() } else { '-' });
+    }
+    host
+}
+
 /// Whether a server accepts `id` as a UUID: 32 hexadecimal digits in five groups.
 fn is_uuid(id: &str) -> bool {
     let fits = |(at, byte): (usize, u8)| match at {
@@ -155,12 +177,7 @@ impl<'a> Identity<'a> {
     /// # Errors
     /// Settings that cannot work.
     pub fn new(settings: &'a Settings<'a>, mac: [u8; 6], address: Ipv4Addr) -> Result<Self, Error> {
-        let mut name = String::new();
-        match settings.node_name {
-            "" => name.push_str("board-").and_then(|()| push_hex(&mut name, &mac[3..])),
-            given => name.push_str(given),
-        }
-        .map_err(|_| Error::NameTooLong)?;
+        let name = node_name(settings.node_name, mac).ok_or(Error::NameTooLong)?;
         let mut id = String::new();
         match settings.node_id {
             // A UUID of version 8, whose content is ours to choose. A MAC address should be unique. If a chip has none,

@@ -38,6 +38,7 @@ A [`Tap`] around the network driver counts what the link carries, and finds othe
 //! - [`identity`]: turns the settings into the agent's configuration
 //! - `persist`: state that survives a restart: counters, keys, servers
 //! - [`saving`]: decides when that state is written, for drivers with any storage
+//! - [`resolver`], [`recovery`], [`outage`]: the way to the servers in any network, for all drivers
 //! - `wifi`: keeps a radio on its network
 //! - [`update`]: two slots for firmware, and the record that says which one starts
 //! - `discover`: finds agents in the board's own network, with the messages of [`mdns`]
@@ -69,6 +70,8 @@ mod fmt;
 mod guard;
 pub mod identity;
 #[cfg(feature = "net")]
+mod lease;
+#[cfg(feature = "net")]
 mod link;
 #[cfg(feature = "net")]
 mod liveness;
@@ -76,12 +79,15 @@ mod liveness;
 mod logger;
 pub mod mdns;
 #[cfg(feature = "net")]
-#[cfg_attr(not(feature = "names"), path = "names_disabled.rs")]
+#[cfg_attr(not(feature = "host-names"), path = "names_disabled.rs")]
 mod names;
 #[cfg(feature = "net")]
 mod neighbours;
 #[cfg(feature = "net")]
+mod network;
+#[cfg(feature = "net")]
 mod old_names;
+pub mod outage;
 #[cfg(feature = "net")]
 mod pace;
 #[cfg(feature = "persist")]
@@ -91,10 +97,12 @@ mod place;
 #[cfg(feature = "net")]
 mod probe;
 pub mod provision;
+pub mod recovery;
 pub mod registration;
 #[cfg(all(feature = "net", feature = "channel"))]
 mod remote;
 pub mod report;
+pub mod resolver;
 pub mod saving;
 #[cfg(feature = "tls")]
 mod secure;
@@ -147,10 +155,10 @@ pub use liveness::Liveness;
 pub use logger::Stream as LogStream; // for `log_ring!`
 #[cfg(feature = "net")]
 pub use pace::Paced;
-#[cfg(all(feature = "net", feature = "channel"))]
-pub use place::start_remote;
 #[cfg(feature = "net")]
 pub use place::{Board, Place, Runner, StartError, init_in_place, resume, start};
+#[cfg(all(feature = "net", feature = "channel"))]
+pub use place::{resume_remote, start_remote};
 #[cfg(feature = "net")]
 pub use probe::{Answering, Limits, Probe, Probes, Range, report_every};
 #[cfg(all(feature = "net", feature = "hal"))]

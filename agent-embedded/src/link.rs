@@ -7,12 +7,13 @@ use agent_core::agent::ChannelMode;
 use agent_core::{
     agent::{Agent, Command, CommandError, Finder, StreamId, StreamInput, Ticket},
     checks::Health,
+    net::SocketAddr,
     time::{Duration, Instant},
 };
 use embassy_sync::{blocking_mutex::raw::NoopRawMutex, mutex::Mutex, signal::Signal};
 use heapless::Vec;
 
-use crate::{clock::now, control::Requests, names::Names, place::Guards, provision::Ports};
+use crate::{clock::now, control::Requests, names::Names, place::Guards, provision::Ports, recovery::Recovery};
 
 /// Number of connections that can wait for a socket. Any further ones fail at once.
 const WAITING: usize = 4;
@@ -44,6 +45,7 @@ pub struct Link<'m> {
     pub(crate) jobs: RefCell<Vec<Job, WAITING>>,
     /// Names to look up.
     pub(crate) names: Names,
+    pub(crate) recovery: RefCell<Recovery>,
     /// Signals that the state to be saved may have changed.
     #[cfg(feature = "persist")]
     pub(crate) state_changed: Signal<NoopRawMutex, ()>,
@@ -108,16 +110,9 @@ pub(crate) struct Slot {
 /// A connection to make.
 pub(crate) struct Job {
     pub(crate) id: StreamId,
-    pub(crate) to: Destination,
+    pub(crate) to: SocketAddr,
     pub(crate) is_rpc: bool,
     pub(crate) deadline: Instant,
-}
-
-/// The destination of a connection.
-pub(crate) enum Destination {
-    Address(agent_core::net::SocketAddr),
-    #[cfg(feature = "names")]
-    Name(crate::names::Host, u16),
 }
 
 impl<'m> Link<'m> {
@@ -134,6 +129,7 @@ impl<'m> Link<'m> {
             slots: core::array::from_fn(|_| Slot::default()),
             jobs: RefCell::new(Vec::new()),
             names: Names::new(),
+            recovery: RefCell::new(Recovery::NEW),
             counters: Cell::default(),
             requests: Requests::default(),
             finder: Mutex::new(Finder::new()),
@@ -330,7 +326,7 @@ impl<'m> Link<'m> {
     /// Whether a new connection would get a socket without waiting for another one to end.
     pub(crate) fn has_free_socket(&self) -> bool {
         let free = self.slots.iter().filter(|slot| slot.is_dialer.get() && slot.id.get().is_none());
-        free.count() > self.jobs.borrow().len()
+        free.count() > self.jobs.borrow().len() + self.names.connections()
     }
 
     /// Takes the oldest waiting connection.
@@ -352,6 +348,7 @@ impl<'m> Link<'m> {
     /// The agent has closed the stream `id`.
     pub(crate) fn close(&self, id: StreamId) {
         self.jobs.borrow_mut().retain(|job| job.id != id);
+        self.names.forget(id);
         self.touch(id, |slot| slot.close.set(true));
     }
 }

@@ -9,7 +9,7 @@ pub const QUESTION: &[u8] = b"\0\0\0\0\0\x01\0\0\0\0\0\0\x07_consul\x04_tcp\x05l
 /// What it asks for, as labels with their lengths.
 const SERVICE: &[u8] = b"\x07_consul\x04_tcp\x05local\0";
 /// Bytes of a message's header.
-const HEADER: usize = 12;
+pub(crate) const HEADER: usize = 12;
 /// Types of records.
 const A: u16 = 1;
 const TXT: u16 = 16;
@@ -68,7 +68,7 @@ fn property<'a>(mut texts: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
 }
 
 /// Where the name at `at` ends: after an empty label or a pointer.
-fn end_of_name(message: &[u8], mut at: usize) -> Option<usize> {
+pub(crate) fn end_of_name(message: &[u8], mut at: usize) -> Option<usize> {
     loop {
         match *message.get(at)? {
             0 => return Some(at + 1),

@@ -1,9 +1,15 @@
 //! Replaces `names` in firmware without the DNS client. No name can be looked up.
 
-use agent_core::agent::Ticket;
+use agent_core::agent::StreamId;
 use embassy_net::Stack;
 
-use crate::{fmt::log, link::Link};
+use crate::{fmt::log, link::Link, resolver::Need};
+
+pub(crate) struct NameBuffers;
+
+impl NameBuffers {
+    pub(crate) const EMPTY: Self = NameBuffers;
+}
 
 pub(crate) struct Names;
 
@@ -12,12 +18,18 @@ impl Names {
         Names
     }
 
-    pub(crate) fn ask(&self, _ticket: Ticket, name: &str) -> bool {
-        log!(warn, "{} is no address, and this firmware cannot look names up", name);
+    pub(crate) fn ask(&self, _link: &Link<'_>, name: &str, _need: Need) -> bool {
+        log!(error, "{} is no address, and this firmware cannot look names up", name);
         false
     }
+
+    pub(crate) fn connections(&self) -> usize {
+        0
+    }
+
+    pub(crate) fn forget(&self, _id: StreamId) {}
 }
 
-pub(crate) async fn resolve(_stack: Stack<'_>, _link: &Link<'_>) -> ! {
+pub(crate) async fn resolve(_stack: Stack<'_>, _link: &Link<'_>, _buffers: &mut NameBuffers) -> ! {
     core::future::pending().await
 }

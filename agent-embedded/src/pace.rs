@@ -1,11 +1,15 @@
 //! Sits between a network driver and the stack. Hands over frames one at a time, so that the agent can read each datagram
-//! before the next one comes, and lets [`Neighbours`] see and replace frames.
+//! before the next one comes, and lets [`Neighbours`] and [`Lease`] see and replace frames.
 
 use core::task::Context;
 
 use embassy_net::driver::{Capabilities, Driver, HardwareAddress, LinkState, RxToken, TxToken};
 
-use crate::neighbours::{ARP_LEN, Neighbours, OWN_LEN, Tenths, ask_instead};
+use crate::{
+    lease::{Lease, MESSAGE},
+    neighbours::{ARP_LEN, Neighbours, OWN_LEN, Tenths, ask_instead},
+    network,
+};
 
 /// How often the stack's task must run before it gets the next frame. An executor may run this task twice before the
 /// agent's, but not three times.
@@ -24,6 +28,9 @@ const FRAME: usize = 1514;
 /// answer, connecting to it fails with `ConnectionReset`. That also holds for the firmware's own sockets. The network's
 /// task needs 1.5 KB of stack for it.
 ///
+/// It also completes the stack's DHCP client: with a list of routers, with search domains, and with a request for a new lease
+/// while the board reaches no server.
+///
 /// [`Tap::wrap`](crate::Tap::wrap) does the same.
 ///
 /// ```no_run
@@ -36,13 +43,21 @@ pub struct Paced<D> {
     driver: D,
     /// Turns to wait until the next frame.
     wait: u8,
+    /// Whether there was a link and an address, as last noted in [`network`].
+    noted: Option<[bool; 2]>,
+    filters: Filters,
+}
+
+/// What sees the frames.
+struct Filters {
     neighbours: Neighbours,
+    lease: Lease,
 }
 
 impl<D> Paced<D> {
     /// Wraps `driver`.
     pub const fn new(driver: D) -> Self {
-        Paced { driver, wait: 0, neighbours: Neighbours::new() }
+        Paced { driver, wait: 0, noted: None, filters: Filters { neighbours: Neighbours::new(), lease: Lease::new() } }
     }
 }
 
@@ -53,7 +68,8 @@ impl<D: Driver> Paced<D> {
         now: Tenths,
         cx: &mut Context<'_>,
     ) -> Option<(<Self as Driver>::RxToken<'_>, <Self as Driver>::TxToken<'_>)> {
-        let Paced { driver, wait, neighbours } = self;
+        let Paced { driver, wait, filters, .. } = self;
+        let neighbours = &mut filters.neighbours;
         neighbours.now = now;
         if neighbours.take_refresh()
             && let Some(token) = driver.transmit(cx)
@@ -75,7 +91,17 @@ impl<D: Driver> Paced<D> {
             return None;
         }
         let (token, answer) = tokens.unzip();
-        Some((PacedRx { token, neighbours }, PacedTx { token: answer, neighbours: None }))
+        Some((PacedRx { token, filters }, PacedTx { token: answer, filters: None }))
+    }
+
+    /// Asks the DHCP server whether the lease still holds.
+    #[inline(never)] // keeps the frame off the caller's stack
+    fn renew_lease(&mut self, cx: &mut Context<'_>) {
+        if let Some(token) = self.driver.transmit(cx) {
+            let mut frame = [0; MESSAGE + 6];
+            let len = self.filters.lease.write_request(&mut frame);
+            send(token, len, Content::Written(&frame[..len]));
+        }
     }
 }
 
@@ -95,17 +121,25 @@ impl<D: Driver> Driver for Paced<D> {
 
     fn transmit(&mut self, cx: &mut Context<'_>) -> Option<Self::TxToken<'_>> {
         let has_arp = matches!(self.driver.hardware_address(), HardwareAddress::Ethernet(_));
-        Some(PacedTx { token: Some(self.driver.transmit(cx)?), neighbours: has_arp.then_some(&mut self.neighbours) })
+        Some(PacedTx { token: Some(self.driver.transmit(cx)?), filters: has_arp.then_some(&mut self.filters) })
     }
 
     fn link_state(&mut self, cx: &mut Context<'_>) -> LinkState {
         // The stack calls this after it has sent its frames.
-        if self.neighbours.is_urgent() {
+        if self.filters.neighbours.is_urgent() {
             cx.waker().wake_by_ref();
         }
         let state = self.driver.link_state(cx);
         if state == LinkState::Down {
-            self.neighbours.on_link_down();
+            self.filters.neighbours.on_link_down();
+        }
+        let current @ [has_link, has_address] = [state == LinkState::Up, !self.filters.lease.is_missing()];
+        if self.noted.replace(current) != Some(current) {
+            network::with(|network| network.note(has_link, has_address));
+        }
+        // The agent tries to reach a server at least twice a minute, which makes the stack run.
+        if self.filters.lease.exists() && network::with(|network| core::mem::take(&mut network.wants_lease)) {
+            self.renew_lease(cx);
         }
         state
     }
@@ -121,22 +155,32 @@ impl<D: Driver> Driver for Paced<D> {
 
 /// A frame that a [`Paced`] driver hands over.
 pub struct PacedRx<'a, T> {
-    /// `None`: the frame comes from `neighbours`.
+    /// `None`: the frame comes from [`Neighbours`].
     token: Option<T>,
-    neighbours: &'a mut Neighbours,
+    filters: &'a mut Filters,
 }
 
 impl<T: RxToken> RxToken for PacedRx<'_, T> {
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, f: F) -> R {
         let Some(token) = self.token else {
             let mut frame = [0; OWN_LEN];
-            self.neighbours.take_frame(&mut frame);
+            self.filters.neighbours.take_frame(&mut frame);
             return call(f, &mut frame);
         };
         token.consume(|frame| {
-            self.neighbours.on_received(frame);
+            self.filters.on_received(frame);
             call(f, frame)
         })
+    }
+}
+
+impl Filters {
+    #[inline(never)] // keeps this frame off the stack while the stack's code runs
+    fn on_received(&mut self, frame: &mut [u8]) {
+        self.neighbours.on_received(frame);
+        if let Some(search) = self.lease.on_received(frame, &self.neighbours) {
+            network::with(|network| network.search = search);
+        }
     }
 }
 
@@ -150,7 +194,7 @@ pub struct PacedTx<'a, T> {
     /// `None` after a frame from [`Neighbours`], none of which has an answer.
     token: Option<T>,
     /// `None` for the stack's own answer to a frame, which it does not repeat, and on a link without ARP.
-    neighbours: Option<&'a mut Neighbours>,
+    filters: Option<&'a mut Filters>,
 }
 
 impl<T: TxToken> TxToken for PacedTx<'_, T> {
@@ -166,7 +210,7 @@ impl<T: TxToken> PacedTx<'_, T> {
     #[inline(never)] // one copy for all of the stack's callers
     fn send(self, len: usize, write: Write<'_>) {
         match self.token {
-            Some(token) if self.neighbours.is_none() || len > FRAME => send(token, len, Content::Unwritten(write)),
+            Some(token) if self.filters.is_none() || len > FRAME => send(token, len, Content::Unwritten(write)),
             _ => self.send_or_drop(len, write),
         }
     }
@@ -176,8 +220,9 @@ impl<T: TxToken> PacedTx<'_, T> {
     fn send_or_drop(self, len: usize, write: Write<'_>) {
         let mut frame = [0; FRAME];
         write(&mut frame[..len]);
-        let (Some(token), Some(neighbours)) = (self.token, self.neighbours) else { return };
-        let len = neighbours.on_send(&mut frame[..len]);
+        let (Some(token), Some(filters)) = (self.token, self.filters) else { return };
+        let len = filters.lease.on_send(&mut frame, len);
+        let len = filters.neighbours.on_send(&mut frame[..len]);
         if len > 0 {
             send(token, len, Content::Written(&frame[..len]));
         }

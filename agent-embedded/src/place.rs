@@ -209,7 +209,7 @@ pub fn resume<M: Memory>(
 }
 
 /// Like [`start`], for firmware that is always [remote](crate::provision::Ports::remote). Gossip and the DNS server are not
-/// linked, and take no RAM. Such a board has no state to save.
+/// linked, and take no RAM.
 ///
 /// # Errors
 /// As [`start`]. Settings of a gossiping board are refused.
@@ -220,11 +220,27 @@ pub fn start_remote<M: Memory>(
     settings: &'static Settings<'static>,
     board: &Board,
 ) -> Result<(Handle, Runner<RemoteBuffers>), StartError> {
+    resume_remote(place, stack, settings, board, &SavedState::default())
+}
+
+/// Like [`start_remote`], but continues with the state that an earlier run has saved (see `persist`). That has the last good
+/// address of its server, for when no DNS server answers.
+///
+/// # Errors
+/// As [`start_remote`].
+#[cfg(feature = "channel")]
+pub fn resume_remote<M: Memory>(
+    place: &'static mut Place<M, RemoteBuffers>,
+    stack: Stack<'static>,
+    settings: &'static Settings<'static>,
+    board: &Board,
+    saved: &SavedState,
+) -> Result<(Handle, Runner<RemoteBuffers>), StartError> {
     let create: Create = |place, config, memory, seed, heartbeat_secs| match heartbeat_secs {
         Some(secs) => Agent::new_remote_in(place, config, memory, seed, now(), secs),
         None => Err(ConfigError::Setting("this firmware cannot gossip: provision the board with -remote")),
     };
-    launch(place, stack, settings, board, &SavedState::default(), create)
+    launch(place, stack, settings, board, saved, create)
 }
 
 /// Calls a constructor of [`Agent`]. The last argument is the heartbeat interval of the settings, in seconds.
@@ -328,6 +344,7 @@ fn make(
     agent.publish_sync_problems();
     let link = wrap(link, agent, guards);
     link.ports.set(settings.ports);
+    link.with(|agent| link.recovery.borrow_mut().resume(agent, saved));
     register(link, settings.registrations);
     Ok(link)
 }
@@ -405,7 +422,7 @@ impl Runner<RemoteBuffers> {
     /// # Panics
     /// When the stack has no room for [`REMOTE_SOCKETS`](crate::REMOTE_SOCKETS) sockets.
     pub async fn run_remote(self, host: &mut impl Host) -> ! {
-        remote::run(self.stack, self.link, &mut self.buffers.0, host).await
+        remote::run(self.stack, self.link, &mut self.buffers.tcp, &mut self.buffers.names, host).await
     }
 }
 

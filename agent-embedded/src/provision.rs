@@ -207,6 +207,19 @@ impl From<Network> for embassy_net::Config {
     }
 }
 
+#[cfg(feature = "net")]
+impl Settings<'_> {
+    /// The configuration for `embassy_net::new`. Unlike that from [`Settings::network`] alone, it sends the board's
+    /// [name](crate::identity::host_name) with DHCP. `mac` is that of [`Board`](crate::Board).
+    pub fn stack_config(&self, mac: [u8; 6]) -> embassy_net::Config {
+        let mut config = embassy_net::Config::from(self.network);
+        if let embassy_net::ConfigV4::Dhcp(dhcp) = &mut config.ipv4 {
+            dhcp.hostname = Some(crate::identity::host_name(self.node_name, mac));
+        }
+        config
+    }
+}
+
 impl Default for Settings<'_> {
     fn default() -> Self {
         Settings {

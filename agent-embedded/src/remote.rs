@@ -15,28 +15,39 @@ use crate::{
     dispatch::{Dispatcher, Drained},
     driver::{apart, poll_all},
     link::Link,
+    names::{NameBuffers, resolve},
+    network::recover,
     tcp::{self, LISTENERS, TcpBuffers},
 };
 
-/// Number of sockets that a remote board opens. The stack also needs room for the firmware's own sockets, and for those of
-/// DHCP and the name look-up.
-pub const REMOTE_SOCKETS: usize = REMOTE_CONNECTIONS;
+/// Number of sockets that a remote board opens. The stack also needs room for others, as [`SOCKETS`](crate::SOCKETS) says.
+pub const REMOTE_SOCKETS: usize = REMOTE_CONNECTIONS + cfg!(feature = "host-names") as usize;
 
 /// The buffers of a [`Place`](crate::Place) for firmware without gossip.
-pub struct RemoteBuffers(pub(crate) [TcpBuffers; REMOTE_SOCKETS]);
+pub struct RemoteBuffers {
+    pub(crate) tcp: [TcpBuffers; REMOTE_CONNECTIONS],
+    pub(crate) names: NameBuffers,
+}
 
 impl RemoteBuffers {
-    pub(crate) const EMPTY: Self = RemoteBuffers([const { TcpBuffers::EMPTY }; _]);
+    pub(crate) const EMPTY: Self = RemoteBuffers { tcp: [const { TcpBuffers::EMPTY }; _], names: NameBuffers::EMPTY };
 }
 
 /// Runs the remote agent of `link` forever.
-pub(crate) async fn run(stack: Stack<'_>, link: &Link<'_>, buffers: &mut [TcpBuffers], host: &mut impl Host) -> ! {
-    let mut buffers = buffers.iter_mut().take(REMOTE_SOCKETS);
+pub(crate) async fn run(
+    stack: Stack<'_>,
+    link: &Link<'_>,
+    buffers: &mut [TcpBuffers],
+    names: &mut NameBuffers,
+    host: &mut impl Host,
+) -> ! {
+    let mut buffers = buffers.iter_mut().take(REMOTE_CONNECTIONS);
     let first = pin!(run_socket(stack, link, LISTENERS, buffers.next()));
     let second = pin!(run_socket(stack, link, LISTENERS + 1, buffers.next()));
     let agent = pin!(run_agent(link, Dispatcher::new(stack, link, host)));
+    let (names, recovery) = (pin!(resolve(stack, link, names)), pin!(recover(stack, link)));
     // The sockets come after the agent, so that they see its requests at once.
-    let mut all = [apart(agent), apart(first), apart(second)];
+    let mut all = [apart(agent), apart(names), apart(first), apart(second), apart(recovery)];
     poll_fn(|cx| poll_all(&mut all, cx)).await
 }
 

@@ -20,7 +20,7 @@ use embassy_time::Duration;
 
 use crate::{
     clock::{endpoint, now, socket_addr, wake_at},
-    link::{Destination, Link, Slot},
+    link::{Link, Slot},
 };
 
 /// Number of sockets that accept gossip streams. A device has no memory for a second one. While the socket is busy,
@@ -64,19 +64,6 @@ pub(crate) async fn run(stack: Stack<'_>, link: &Link<'_>, number: usize, buffer
     let mut line = Line { link, slot, is_listener, socket, phase: Phase::Idle, until: Instant::ZERO };
     loop {
         poll_fn(|cx| line.poll(cx)).await;
-        #[cfg(feature = "names")]
-        if let Phase::LookingUp(host, port) = &line.phase {
-            let found = {
-                let mut lookup = pin!(crate::names::look_up(stack, host));
-                poll_fn(|cx| {
-                    wake_at(line.until, cx);
-                    let is_over = slot.close.get() || now() >= line.until;
-                    if is_over { Poll::Ready(None) } else { lookup.as_mut().poll(cx) }
-                })
-                .await
-            };
-            line.phase = line.connect(found.map(|ip| SocketAddr::new(ip, *port)));
-        }
         #[cfg(feature = "tls")]
         if let (Phase::Securing, Some(id)) = (&line.phase, slot.id.get()) {
             crate::secure::exchange(link, slot, &mut line.socket, id).await;
@@ -110,9 +97,6 @@ enum Phase {
     Closing,
     /// A reset, if one is due, must be sent before the socket is used again.
     Ending,
-    /// [`run`] looks up the address of a host.
-    #[cfg(feature = "names")]
-    LookingUp(crate::names::Host, u16),
     /// [`run`] lets TLS carry the bytes.
     #[cfg(feature = "tls")]
     Securing,
@@ -130,8 +114,6 @@ impl Line<'_, '_> {
                 Poll::Pending
             }
             Phase::Idle | Phase::Open | Phase::HalfOpen => Poll::Pending,
-            #[cfg(feature = "names")]
-            Phase::LookingUp(..) => Poll::Ready(()),
             #[cfg(feature = "tls")]
             Phase::Securing => Poll::Ready(()),
         }
@@ -151,11 +133,7 @@ impl Line<'_, '_> {
                 let job = self.link.take_job()?;
                 self.slot.open(job.id, job.is_rpc);
                 self.until = job.deadline;
-                Some(match job.to {
-                    Destination::Address(address) => self.connect(Some(address)),
-                    #[cfg(feature = "names")]
-                    Destination::Name(host, port) => Phase::LookingUp(host, port),
-                })
+                Some(self.connect(job.to))
             }
             Phase::Opening if self.slot.close.get() => Some(self.end()),
             Phase::Opening => {
@@ -175,16 +153,14 @@ impl Line<'_, '_> {
                 self.clear();
                 Some(Phase::Idle)
             }
-            #[cfg(feature = "names")]
-            Phase::LookingUp(..) => None,
             #[cfg(feature = "tls")]
             Phase::Securing => None,
         }
     }
 
     /// Begins to connect.
-    fn connect(&mut self, to: Option<SocketAddr>) -> Phase {
-        match to.and_then(endpoint).map(|to| poll_once(self.socket.connect(to))) {
+    fn connect(&mut self, to: SocketAddr) -> Phase {
+        match endpoint(to).map(|to| poll_once(self.socket.connect(to))) {
             None | Some(Poll::Ready(Err(_))) => self.fail(),
             Some(_) => Phase::Opening,
         }
@@ -313,7 +289,7 @@ mod tests {
         let socket = TcpSocket::new(stack, &mut buffers.rx, &mut buffers.tx);
         let slot = &link.slots[LISTENERS];
         let mut line = Line { link: &link, slot, is_listener: false, socket, phase: Phase::Idle, until };
-        line.phase = line.connect(Some(([10, 0, 0, 9], 9100).into()));
+        line.phase = line.connect(([10, 0, 0, 9], 9100).into());
         assert!(matches!(line.phase, Phase::Opening));
         let ended = poll_fn(|cx| {
             let _ = line.poll(cx);

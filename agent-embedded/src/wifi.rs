@@ -8,7 +8,7 @@
 use embassy_futures::select::{Either3, select3};
 use embassy_time::{Duration, Timer, with_timeout};
 
-use crate::{fmt::log, report::Reset};
+use crate::{fmt::log, network, outage::Cause, report::Reset};
 
 /// A radio's driver, as [`stay_connected`] uses it. The futures may be dropped before they end.
 pub trait Radio {
@@ -109,6 +109,7 @@ async fn stay_with<R: Radio>(
     mut rejoin: impl AsyncFnMut(),
     mut on_signal: impl FnMut(i32),
 ) -> ! {
+    network::with(|network| network.on_wifi_failure(Cause::NoWifi));
     let mut refusals = 0u8;
     loop {
         // Some boards have a poor antenna, and access points refuse them at high power. All others must keep the
@@ -119,6 +120,7 @@ async fn stay_with<R: Radio>(
         match with_timeout(times.join, radio.join()).await {
             Ok(Ok(())) => {
                 log!(info, "on the Wi-Fi network");
+                network::with(|network| network.on_wifi_joined(None));
                 refusals = 0;
                 loop {
                     on_signal(with_timeout(times.join, radio.signal()).await.unwrap_or(0));
@@ -133,6 +135,8 @@ async fn stay_with<R: Radio>(
             }
             Ok(Err(why)) => {
                 log!(warn, "cannot join the Wi-Fi network: {}", why.as_str());
+                let cause = if why == JoinError::Refused { Cause::WrongPassword } else { Cause::NoWifi };
+                network::with(|network| network.on_wifi_failure(cause));
                 if why == JoinError::Refused {
                     refusals = refusals.wrapping_add(1);
                 }

@@ -151,6 +151,13 @@ typedef struct { /* What the settings do not have is empty, or zero. */
 /* Reads the network from a page of `lictor device provision`. It needs no agent, so call it before lictor_start. */
 int lictor_settings_network(const void *settings, size_t size, lictor_network *network);
 
+/* The rest is since 0.5. */
+
+/* For firmware that joins Wi-Fi itself: tells the library how that has ended, also before lictor_start, so that the history
+ * shows the cause of an outage. result is LICTOR_OK, LICTOR_REFUSED for a wrong password, or LICTOR_UNKNOWN if the network is
+ * lost or not in reach. Pass its name only if the firmware uses both networks of its settings, and otherwise NULL. */
+int lictor_wifi(int result, const char *name);
+
 #ifdef __cplusplus
 }
 #endif

@@ -42,11 +42,31 @@ int lictor_port_receive(int socket, uint8_t *bytes, size_t size);    /* 0: the p
 
 /* Closes any socket. Bytes that send has taken are still delivered. */
 void lictor_port_close(int socket);
-/* LICTOR_OK or LICTOR_UNKNOWN. After LICTOR_AGAIN, it is called again with the same name, for up to 10 s. */
+/* LICTOR_OK or LICTOR_UNKNOWN. After LICTOR_AGAIN, it is called again with the same name, for up to 10 s. If the name has
+ * several addresses, and ip is not 0.0.0.0 at the call, the port should return the lowest one that is not below ip, or else
+ * the lowest of all. The device then tries them in turn. */
 int lictor_port_resolve(const char *name, uint8_t ip[4]);
 /* Sleeps until a socket can do what it wants, for at most ms. It may return early, even at once.
  * count is 0 while a remote device has no connection. */
 void lictor_port_wait(const lictor_interest *list, size_t count, int ms);
+
+/* A port may leave out each of the following functions. Define them in a file that has one of the others, because a linker takes
+ * no file from a static library for their sake. Only lictor_start and lictor_poll call them, and none may block. Since 0.5. */
+
+/* LICTOR_OK, or LICTOR_AGAIN: there is no cable, or no Wi-Fi network. */
+int lictor_port_link(void);
+/* The device has lost all servers: asks the DHCP server whether the lease still holds, and keeps the address meanwhile. */
+void lictor_port_renew(void);
+
+typedef struct {
+    uint8_t addresses[3][4]; /* DNS servers; unused places have zeros */
+    uint8_t search_option;   /* the DHCP option with the search domains: 119, or else 15; 0: none */
+    uint8_t search_size;
+    uint8_t search[96];      /* the start of its data */
+} lictor_name_servers;
+/* Fills in servers, which is all zeros. After LICTOR_OK, the library looks up names itself, also by multicast DNS, through a
+ * socket of lictor_port_bind with port 0. After any other result, it calls lictor_port_resolve. */
+int lictor_port_name_servers(lictor_name_servers *servers);
 
 #ifdef __cplusplus
 }

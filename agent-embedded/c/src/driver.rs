@@ -9,15 +9,20 @@ use agent_core::{
     pool::MAX_DATAGRAM,
     time::{Duration, Instant},
 };
-use agent_embedded::report::{CHECK, Report, Reset, StartReason};
+use agent_embedded::{
+    recovery::Action,
+    report::{CHECK, Report, Reset, StartReason},
+    resolver::Need,
+};
 use heapless::{String, Vec};
 
 use crate::{
     control::{IdentifyFn, RestartFn},
     find::Found,
     logging,
-    names::{Names, Need},
+    names::Names,
     port::{self, Interest, READ, Socket},
+    recovery::Network,
     shared::{Callback, CheckFn, Shared},
     store::Store,
     stream::Stream,
@@ -41,12 +46,14 @@ pub struct Poller {
     pub packet: &'static mut [u8; MAX_DATAGRAM],
     pub streams: &'static mut [Option<Stream>; STREAMS],
     pub store: &'static mut Store,
-    pub names: Names,
+    pub names: &'static mut Names,
     /// `None` on a remote device.
     pub sockets: Option<Sockets>,
     /// The network's address when it was last read. `None`: the agent's address is fixed.
     pub address: Option<Ipv4Addr>,
     pub address_due: Instant,
+    /// The network had no address when it was last read.
+    pub lacks_address: bool,
     pub reason: StartReason<'static>,
     pub is_low_bandwidth: bool,
     /// The socket that was read last, so that a flood on one does not starve the others.
@@ -102,6 +109,7 @@ impl Poller {
                 Ok(until) => until,
                 Err(next) => return next,
             };
+            self.recover(shared.agent, now);
             match (shared.agent.take_request(), shared.restart, shared.identify) {
                 (Some(Request::Restart), Some(callback), _) => return Next::Restart(callback),
                 (Some(Request::Identify(span)), _, Some(callback)) => {
@@ -145,13 +153,48 @@ impl Poller {
     }
 
     /// Passes on the result of a look-up.
-    pub fn on_resolved(&mut self, agent: &mut Agent<'_>, now: Instant, need: Need, address: Option<IpAddr>) {
-        match (need, address) {
-            (Need::Seed(ticket), _) => agent.handle_resolved(now, ticket, address.as_slice()),
-            (Need::Stream { id, port, until }, Some(ip)) => {
-                self.connect(agent, now, id, SocketAddr::new(ip, port), false, until);
+    pub fn on_resolved(
+        &mut self,
+        agent: &mut Agent<'_>,
+        now: Instant,
+        name: &str,
+        need: Need,
+        found: Option<Ipv4Addr>,
+    ) {
+        if found.is_none() {
+            logging::warn(&["DNS has no address for ", name]);
+        }
+        // SAFETY: the lock is held.
+        let address = unsafe { Network::locked() }.recovery.end_look_up(name, need, found);
+        match (need.stream(), address) {
+            (Some(id), Some(to)) => {
+                self.connect(
+                    agent,
+                    now,
+                    id,
+                    SocketAddr::new(IpAddr::V4(*to.ip()), to.port()),
+                    false,
+                    need.deadline(now),
+                );
             }
-            (Need::Stream { id, .. }, None) => _ = agent.handle_stream(now, id, StreamInput::Failed),
+            _ => give_address(agent, now, need, found),
+        }
+    }
+
+    /// Begins a look-up; `false` if that is impossible.
+    fn look_up(&mut self, now: Instant, name: &str, need: Need) -> bool {
+        // SAFETY: the lock is held.
+        let look_up = unsafe { Network::locked() }.recovery.begin_look_up(now, name, need);
+        self.names.ask(name, need, look_up)
+    }
+
+    /// Helps the device back to its servers. The agent sends the report of an outage when it next wakes.
+    fn recover(&mut self, agent: &mut Agent<'_>, now: Instant) {
+        // SAFETY: the lock is held.
+        match unsafe { Network::locked() }.step(agent, !self.lacks_address) {
+            Some(Action::RenewLease) => port::renew_lease(),
+            Some(Action::Save) => self.store.on_event(now, false),
+            _ => {}
         }
     }
 
@@ -164,7 +207,9 @@ impl Poller {
         if agent.pool().stats().conflicts > 0 && !core::mem::replace(&mut self.has_conflict, true) {
             logging::warn(&["two members have the same name, perhaps this one: `lictor status` shows their addresses"]);
         }
-        if let Some(new) = port::address().filter(|new| Some(*new) != self.address) {
+        let address = port::address();
+        self.lacks_address = address.is_none();
+        if let Some(new) = address.filter(|new| Some(*new) != self.address) {
             self.address = Some(new);
             let port = agent.pool().local().address.port();
             // The agent refuses this only while it leaves, when no member needs our address any more.
@@ -187,15 +232,15 @@ impl Poller {
                     let is_rpc = purpose == Purpose::Rpc;
                     self.connect(agent, now, id, to, is_rpc, now + timeout);
                 }
-                Output::Connect { id, to: Target::Name(name, port), timeout, .. } => {
-                    let need = Need::Stream { id, port, until: now + timeout };
-                    if !self.names.ask(name, need) {
-                        self.on_resolved(agent, now, need, None);
+                Output::Connect { id, to: Target::Name(name, port), purpose, .. } => {
+                    let need = Need::of(id, port, purpose);
+                    if !self.look_up(now, name, need) {
+                        give_address(agent, now, need, None);
                     }
                 }
                 Output::Resolve { ticket, name } => {
-                    if !self.names.ask(name, Need::Seed(ticket)) {
-                        self.on_resolved(agent, now, Need::Seed(ticket), None);
+                    if !self.look_up(now, name, Need::Seed(ticket)) {
+                        give_address(agent, now, Need::Seed(ticket), None);
                     }
                 }
                 Output::Writable { id } => self.change(id, |stream| stream.is_writable = true),
@@ -319,6 +364,14 @@ impl Poller {
         self.packet[..len].copy_from_slice(&value[..len]);
         self.packet[len] = 0;
         len
+    }
+}
+
+/// Ends a look-up after which there is no connection to open.
+fn give_address(agent: &mut Agent<'_>, now: Instant, need: Need, found: Option<Ipv4Addr>) {
+    match need {
+        Need::Seed(ticket) => agent.handle_resolved(now, ticket, found.map(IpAddr::V4).as_slice()),
+        Need::Server { id, .. } | Need::Check { id, .. } => _ = agent.handle_stream(now, id, StreamInput::Failed),
     }
 }
 

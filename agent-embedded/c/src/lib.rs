@@ -21,6 +21,7 @@ mod names;
 mod network;
 mod poll;
 mod port;
+mod recovery;
 mod shared;
 mod start;
 mod store;

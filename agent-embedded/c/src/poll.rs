@@ -39,8 +39,8 @@ pub fn poll(mut wait_ms: c_int) -> Result<c_int> {
             // SAFETY: as above.
             Next::Identify(seconds, Callback { function, arg }) => unsafe { function(seconds, arg) },
             Next::Resolve(now) => {
-                if let Poll::Ready((need, address)) = poller.names.step(now) {
-                    with(|shared| poller.on_resolved(shared.agent, shared.clock.now(), need, address));
+                if let Poll::Ready((wanted, found)) = poller.names.step(now, poller.packet) {
+                    with(|it| poller.on_resolved(it.agent, it.clock.now(), wanted.name(), wanted.need, found));
                 }
             }
             Next::Save(now) => poller.store.save(now),
@@ -93,6 +93,7 @@ fn stop(poller: *mut Poller) {
     // SAFETY: the caller owns the poller, and does not use it again. It is never dropped otherwise.
     unsafe {
         (*poller).streams.fill_with(|| None);
+        ptr::from_mut((*poller).names).drop_in_place();
         poller.drop_in_place();
     }
     if let Some(found) = shared::stop(|shared| shared.searches.cancel()) {

@@ -9,6 +9,7 @@ use agent_core::{
     net::{self, IpAddr, Ipv4Addr, SocketAddr},
     time::Instant,
 };
+use agent_embedded::resolver::NameServers;
 
 use crate::error::{Error, Result};
 
@@ -66,6 +67,39 @@ unsafe extern "C" {
     safe fn lictor_port_close(socket: c_int);
     fn lictor_port_resolve(name: *const c_char, ip: &mut [u8; 4]) -> c_int;
     fn lictor_port_wait(list: *const Interest, count: usize, ms: c_int);
+}
+
+/// The functions that a port may leave out.
+#[repr(C)]
+struct Optional {
+    link: Option<extern "C" fn() -> c_int>,
+    name_servers: Option<extern "C" fn(&mut NameServers) -> c_int>,
+    renew: Option<extern "C" fn()>,
+}
+
+// Stable Rust has no weak references. The linker writes a zero for each function that the firmware lacks.
+macro_rules! optional_functions {
+    ($section:literal) => {
+        core::arch::global_asm!(
+            concat!(".pushsection ", $section),
+            ".weak lictor_port_link, lictor_port_name_servers, lictor_port_renew",
+            ".globl OPTIONAL_FUNCTIONS",
+            ".hidden OPTIONAL_FUNCTIONS",
+            ".balign {align}",
+            "OPTIONAL_FUNCTIONS: .dc.a lictor_port_link, lictor_port_name_servers, lictor_port_renew",
+            ".popsection",
+            align = const align_of::<Optional>(),
+        );
+    };
+}
+#[cfg(target_os = "none")]
+optional_functions!(".rodata.optional_functions, \"a\"");
+// The loader of an operating system has to write the addresses.
+#[cfg(not(target_os = "none"))]
+optional_functions!(".data.rel.ro.optional_functions, \"aw\"");
+
+unsafe extern "C" {
+    safe static OPTIONAL_FUNCTIONS: Optional;
 }
 
 /// A number of bytes, or why there is none: [`Error::Again`], [`Error::Refused`] or [`Error::System`].
@@ -179,10 +213,28 @@ pub fn address() -> Option<Ipv4Addr> {
     (lictor_port_address(&mut ip) == 0 && ip != [0; 4]).then(|| ip.into())
 }
 
-pub fn resolve(name: &CStr) -> Result<IpAddr> {
-    let mut ip = [0; 4];
+/// `lowest` chooses among several addresses.
+pub fn resolve(name: &CStr, lowest: Ipv4Addr) -> Result<Ipv4Addr> {
+    let mut ip = lowest.octets();
     // SAFETY: the name ends with a zero, and the port does not keep it.
-    result(unsafe { lictor_port_resolve(name.as_ptr(), &mut ip) }).map(|_| IpAddr::V4(ip.into()))
+    result(unsafe { lictor_port_resolve(name.as_ptr(), &mut ip) }).map(|_| ip.into())
+}
+
+/// It is `true` if the port does not know.
+pub fn has_link() -> bool {
+    OPTIONAL_FUNCTIONS.link.is_none_or(|link| link() == 0)
+}
+
+/// `None`: the port looks up names itself.
+pub fn name_servers() -> Option<NameServers> {
+    let mut servers = NameServers::NONE;
+    (OPTIONAL_FUNCTIONS.name_servers?(&mut servers) == 0).then_some(servers)
+}
+
+pub fn renew_lease() {
+    if let Some(renew) = OPTIONAL_FUNCTIONS.renew {
+        renew();
+    }
 }
 
 pub fn log(level: c_int, line: &CStr) {

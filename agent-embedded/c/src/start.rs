@@ -12,7 +12,7 @@ use agent_core::{
     time::{Duration, Instant},
 };
 use agent_embedded::{
-    identity::Identity,
+    identity::{Identity, SavedState},
     provision::{Ports, Settings},
     registration::register_all,
     report,
@@ -26,7 +26,9 @@ use crate::{
     error::{Error, Result},
     logging,
     memory::{self, Block, Lent},
+    names::Names,
     port::{self, Address, Clock, Socket},
+    recovery::Network,
     shared::Shared,
     store::Store,
 };
@@ -48,11 +50,15 @@ pub unsafe fn start(config: &Config, memory: &'static mut [MaybeUninit<u8>]) -> 
     let mut lent = Lent::new(memory, plan)?;
     let fixed_address = plan.bind.or(plan.settings.advertise.map(|(ip, _)| ip.into()));
     // Firmware calls again until the network is up, so this is not logged.
-    let own = fixed_address.or_else(port::address).ok_or(Error::Again)?;
+    let Some(own) = fixed_address.or_else(port::address) else {
+        Network::lock(Network::wait_for_address);
+        return Err(Error::Again);
+    };
 
     let Block { fixed, configuration, agent, channels, store, driver } = lent.block();
     let store = make_store(store, plan);
-    let config = configure(configuration, plan, own, store, &mut lent)?;
+    let saved = store.load(plan.saved);
+    let config = configure(configuration, plan, own, &saved, &mut lent)?;
     // Peers can observe parts of the seed, so the channel needs bytes of its own.
     let entropy = port::entropy().zip(port::entropy()).filter(|(seed, secret)| seed != secret);
     let (seed, secret) =
@@ -74,6 +80,7 @@ pub unsafe fn start(config: &Config, memory: &'static mut [MaybeUninit<u8>]) -> 
         false => Some(open_sockets(plan.bind.unwrap_or(Ipv4Addr::UNSPECIFIED), plan.settings.ports)?),
     };
     plan.warn();
+    Network::lock(|network| network.resume(agent, &saved));
     use_channel(agent, channels, &secret, plan.require_channel);
     register(agent, &plan.settings);
     add_meta(agent, config.meta, &plan.settings, &mut lent);
@@ -94,13 +101,13 @@ fn configure(
     places: &'static mut memory::Configuration,
     plan: &Plan<'_>,
     own: Ipv4Addr,
-    store: &mut Store,
+    saved: &SavedState,
     lent: &mut Lent,
 ) -> Result<&'static AgentConfig<'static>> {
     let settings = places.settings.write(copy(&plan.settings, lent));
     let identity = Identity::new(settings, plan.mac, own).map_err(|why| Error::Invalid.log(&[why.as_str()]))?;
     let identity = places.identity.write(identity);
-    identity.resume(&store.load(plan.saved));
+    identity.resume(saved);
     let identity: &'static Identity<'static> = identity;
     let (tags, seeds) = (places.tags.write(identity.tags()), places.seeds.write(identity.seeds()));
     let config = places.config.write(identity.config(tags, seeds));
@@ -219,10 +226,12 @@ fn make_driver(
         packet: places.packet.write([0; _]),
         streams: places.streams.write([const { None }; _]),
         store,
-        names: Default::default(),
+        // SAFETY: no other agent runs.
+        names: unsafe { Names::take() },
         sockets,
         address,
         address_due: if address.is_some() { Instant::ZERO } else { Instant::END },
+        lacks_address: false,
         reason: plan.reason,
         is_low_bandwidth: plan.settings.low_bandwidth,
         turn: 0,

@@ -14,7 +14,8 @@ use agent_embedded::{
 
 use crate::{
     logging,
-    shared::{self, Callback},
+    recovery::Network,
+    shared::{self, Callback, Shared},
 };
 
 /// `lictor_save_fn`.
@@ -97,9 +98,7 @@ impl Store {
     #[inline(never)] // keeps this frame off the caller's stack
     pub fn save(&mut self, now: Instant) {
         self.due = now + LOOK;
-        let (Some(callback), Some(live)) = (self.callback, shared::with(|shared| saving::live(shared.agent))) else {
-            return;
-        };
+        let (Some(callback), Some(live)) = (self.callback, shared::with(live)) else { return };
         let mut saved = self.saver.save(self.record.clone(), &live, now, |record| {
             self.is_uncertain = true;
             write(callback, record)?;
@@ -116,6 +115,13 @@ impl Store {
         }
         shared::with(|shared| shared.agent.keys_kept(saved));
     }
+}
+
+fn live(shared: &mut Shared) -> SavedState {
+    let mut live = saving::live(shared.agent);
+    // SAFETY: the lock is held.
+    unsafe { Network::locked() }.recovery.complete(shared.agent, &mut live);
+    live
 }
 
 #[inline(never)] // keeps the bytes off the caller's stack

@@ -150,7 +150,7 @@ fn field<const N: usize, const LEN: usize>(head: &[u8; LEN], at: usize) -> [u8; 
 }
 
 /// The Internet checksum (RFC 1071) of an even number of bytes.
-fn checksum(bytes: &[u8]) -> [u8; 2] {
+pub(crate) fn checksum(bytes: &[u8]) -> [u8; 2] {
     let mut sum = 0_u16;
     for word in bytes.as_chunks().0 {
         let (low, carry) = sum.overflowing_add(u16::from_be_bytes(*word));

@@ -21,7 +21,7 @@ mod tests;
 
 use heapless::Vec;
 
-pub(crate) use self::frame::{ARP_LEN, OWN_LEN, ask_instead};
+pub(crate) use self::frame::{ARP_LEN, OWN_LEN, ask_instead, checksum};
 use self::frame::{Head, Station, Syn};
 
 /// Tenths of a second, since the start or between two times. It wraps around after 109 minutes, when the stack has long
@@ -171,6 +171,11 @@ impl Neighbours {
     /// makes the stack run after a second.
     pub(crate) fn is_urgent(&self) -> bool {
         self.refused.is_some() || self.is_refresh_due
+    }
+
+    /// Whether the neighbour `ip` was asked for, and has not answered.
+    pub(crate) fn is_silent(&self, ip: [u8; 4]) -> bool {
+        self.find(ip).is_some()
     }
 
     /// Without a link, silence says nothing about a neighbour.

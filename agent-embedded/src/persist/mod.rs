@@ -4,7 +4,7 @@
 //! |---|---|
 //! | number of the start, incarnation, Lamport times | at every start, and when they change |
 //! | the gossip keys after rotations | at once when they change, before the change is confirmed |
-//! | addresses of servers, which are tried before the seeds | with any other change; alone, at most once an hour |
+//! | addresses of servers, which are tried before the seeds; on a remote board, the last good one, for when DNS fails | with any other change; alone, at most once an hour |
 //!
 //! All of it is one [`Record`] in a `journal`, which spreads the wear over the pages and survives power cuts: after one,
 //! the flash has either the old or the new state.
@@ -118,7 +118,9 @@ impl<F: NorFlash> StateStore<F> {
             }
             link.state_changed.reset();
             let before = self.written();
-            let saved = self.save(&link.with_agent(live), now());
+            let mut live = link.with_agent(live);
+            link.with_agent(|agent| link.recovery.borrow().complete(agent, &mut live));
+            let saved = self.save(&live, now());
             if saved.is_err() {
                 link.count(|counters| counters.not_kept += 1);
                 log!(error, "flash: a record could not be written");

@@ -47,14 +47,14 @@ fn main() -> ! {
 #[inline(never)] // its temporary values would stay on the stack forever
 fn spawn_tasks(spawner: Spawner) {
     static SETTINGS: StaticCell<Settings<'static>> = StaticCell::new();
-    /// Two more sockets are for DHCP and host names.
-    static RESOURCES: StaticCell<StackResources<{ REMOTE_SOCKETS + 2 }>> = StaticCell::new();
+    /// One more socket is for DHCP.
+    static RESOURCES: StaticCell<StackResources<{ REMOTE_SOCKETS + 1 }>> = StaticCell::new();
 
     let settings = &*SETTINGS.init(Settings::decode(settings::page()).unwrap_or_else(|why| stop(why.as_str())));
     let [a, b, c, d, ..] = random();
     let resources = RESOURCES.init_with(StackResources::new);
     let seed = u32::from_le_bytes([a, b, c, d]).into();
-    let (stack, runner) = embassy_net::new(Paced::new(eth::start()), settings.network.into(), resources, seed);
+    let (stack, runner) = embassy_net::new(Paced::new(eth::start()), settings.stack_config(eth::mac()), resources, seed);
     spawner.spawn(network(runner).expect("started once"));
     spawner.spawn(agent(spawner, stack, settings).expect("started once"));
 }

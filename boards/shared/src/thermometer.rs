@@ -66,8 +66,8 @@ pub type Stack = embassy_net::Stack<'static>;
 /// The network stack's runner with the driver of the network card. A task of the board must run it.
 pub type Network<D> = embassy_net::Runner<'static, Metered<D>>;
 
-/// The network stack itself needs two sockets: for DHCP and for name look-ups.
-type Resources = StackResources<{ SOCKETS + 2 }>;
+/// The network stack itself needs a socket for DHCP.
+type Resources = StackResources<{ SOCKETS + 1 }>;
 
 /// What the application needs to know about the board.
 pub struct Start<F> {
@@ -110,7 +110,7 @@ pub fn network<D: Driver>(ethernet: D, settings: &Settings<'_>, board: &Board) -
     let [a, b, ..] = board.seed.unwrap_or_default();
     let [c, d, e, f, g, h] = board.mac;
     let ports = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
-    embassy_net::new(metered::wrap(ethernet), settings.network.into(), resources, ports)
+    embassy_net::new(metered::wrap(ethernet), settings.stack_config(board.mac), resources, ports)
 }
 
 /// Waits for an address, starts an agent in `place` with the tasks that belong to it, and then saves the agent's state

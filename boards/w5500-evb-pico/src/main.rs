@@ -102,7 +102,7 @@ async fn main(spawner: Spawner) {
     static STATE: StaticCell<State<8, 8>> = StaticCell::new();
     // Lictor: a bus that two drivers can use, and room for the agent's sockets.
     static BUS: StaticCell<BusMemory<Bus>> = StaticCell::new();
-    static RESOURCES: StaticCell<StackResources<{ SOCKETS + 2 }>> = StaticCell::new();
+    static RESOURCES: StaticCell<StackResources<{ SOCKETS + 1 }>> = StaticCell::new();
     // end
 
     let chip = embassy_rp::init(Default::default());
@@ -164,7 +164,7 @@ async fn main(spawner: Spawner) {
     let resources = RESOURCES.init_with(StackResources::new);
     // Settings: whether the address comes from DHCP. Lictor: the agent reads each datagram before the next one comes.
     let (stack, runner) =
-        embassy_net::new(Paced::new(card), settings.network.into(), resources, u64::from_le_bytes(random()));
+        embassy_net::new(Paced::new(card), settings.stack_config(mac), resources, u64::from_le_bytes(random()));
     // end
     spawner.spawn(network(runner).expect("started once"));
     defmt::info!("waiting for a cable and an address");

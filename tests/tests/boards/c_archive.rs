@@ -28,7 +28,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 /// The limits on a Cortex-M4, in bytes: flash without log texts, RAM for 16 members, and stack.
-const FLASH: usize = 150 * 1024;
+const FLASH: usize = 156 * 1024;
 const RAM: usize = 41_000;
 const STACK: usize = 8 * 1024;
 

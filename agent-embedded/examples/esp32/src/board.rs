@@ -84,7 +84,7 @@ impl Network {
         let mac = interfaces.station.mac_address();
         let (resources, seed) = (RESOURCES.init_with(StackResources::new), u64::from_le_bytes(random()));
         let (stack, runner) =
-            embassy_net::new(Paced::new(interfaces.station), settings.network.into(), resources, seed);
+            embassy_net::new(Paced::new(interfaces.station), settings.stack_config(mac), resources, seed);
         spawner.spawn(network(runner).expect("started once"));
         stack.wait_config_up().await;
         (stack, Card { mac })

@@ -83,7 +83,7 @@ impl Network {
         let (card, runner) = started.expect("the W5500 answers");
         spawner.spawn(carry(runner).expect("started once"));
         let (resources, seed) = (RESOURCES.init_with(StackResources::new), u64::from_le_bytes(random()));
-        let (stack, runner) = embassy_net::new(Paced::new(card), settings.network.into(), resources, seed);
+        let (stack, runner) = embassy_net::new(Paced::new(card), settings.stack_config(mac), resources, seed);
         spawner.spawn(network(runner).expect("started once"));
         stack.wait_config_up().await;
         (stack, Card { mac, bus })

@@ -13,7 +13,7 @@ use agent_embedded::{
     provision::{Ports, Settings},
 };
 use embassy_executor::Spawner;
-use embassy_net::{Config, StackResources};
+use embassy_net::StackResources;
 use embassy_stm32::eth::{self, Ethernet, GenericPhy, PacketQueue, Sma};
 use embassy_stm32::gpio::{Input, Pull};
 use embassy_stm32::peripherals::{ETH, ETH_SMA, RNG};
@@ -55,7 +55,7 @@ static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(
 #[embassy_executor::main]
 async fn main(spawner: Spawner) {
     static PACKETS: StaticCell<PacketQueue<4, 4>> = StaticCell::new();
-    static RESOURCES: StaticCell<StackResources<{ SOCKETS + 2 }>> = StaticCell::new();
+    static RESOURCES: StaticCell<StackResources<{ SOCKETS + 1 }>> = StaticCell::new();
     static SETTINGS: StaticCell<Settings<'static>> = StaticCell::new();
 
     // SAFETY: these are registers of the STM32H743. Before its revision V, reads from the AXI SRAM may be wrong unless only one is
@@ -81,12 +81,12 @@ async fn main(spawner: Spawner) {
         packets, chip.ETH, Irqs, chip.PA1, chip.PA7, chip.PC4, chip.PC5, chip.PG13, chip.PB13, chip.PG11, mac,
         chip.ETH_SMA, chip.PA2, chip.PC1,
     );
-    let (config, resources) = (Config::dhcpv4(Default::default()), RESOURCES.init_with(StackResources::new));
+    let settings = SETTINGS.init(Settings { node_name: NAME, token: TOKEN.unwrap_or(""), ..Settings::default() });
+    let (config, resources) = (settings.stack_config(mac), RESOURCES.init_with(StackResources::new));
     let (stack, runner) = embassy_net::new(Paced::new(card), config, resources, seed[0].into());
     spawner.spawn(network(runner).expect("started once"));
     stack.wait_config_up().await;
 
-    let settings = SETTINGS.init(Settings { node_name: NAME, token: TOKEN.unwrap_or(""), ..Settings::default() });
     settings.seeds.push(SERVER).expect("there is room for four");
     settings.keys.extend(GOSSIP_KEY);
     if let Some(seconds) = HEARTBEAT {
