@@ -11,7 +11,7 @@ use crate::{
         sync::{Call, Identity, Sync},
     },
     net::IpAddr,
-    rpc::{Arrival, Candidate, Failure, Task},
+    rpc::{Arrival, Candidate, ChannelMode, Failure, Task},
     rpc_error::ErrorKind,
     serf::coordinate::COORDINATES,
     time::{Duration, Instant},
@@ -188,17 +188,33 @@ impl Agent<'_> {
         !backs_off && self.missing_server().is_none()
     }
 
-    /// The live servers of our datacenter.
-    pub(super) fn candidates(&self) -> impl Iterator<Item = Candidate> {
-        self.pool.members().filter_map(|member| Candidate::of(&member, self.config.datacenter))
+    /// A live server of our datacenter, with the encrypted channel if one has it. A remote agent knows none.
+    pub(super) fn known_server(&self) -> Option<Candidate> {
+        (self.gossip()?.best_candidate)(self)
+    }
+
+    pub(super) fn best_candidate(&self) -> Option<Candidate> {
+        let wants_channel = self.channel.mode(self.now, self.node.token) != ChannelMode::Off;
+        let mut best = None;
+        for server in self.pool.members().filter_map(|member| Candidate::of(&member, self.config.datacenter)) {
+            best = Some(server);
+            if server.has_channel || !wants_channel {
+                break;
+            }
+        }
+        best
     }
 
     /// The server for the next connection.
     pub(super) fn choose_server(&mut self, now: Instant) -> Option<Candidate> {
-        if self.is_remote() {
+        match self.gossip() {
+            Some(gossip) => (gossip.choose_member)(self, now),
             // Its address is `remote_target`, which may be a host name.
-            return Some(Candidate { has_channel: true, ..Candidate::NONE });
+            None => Some(Candidate { has_channel: true, ..Candidate::NONE }),
         }
+    }
+
+    pub(super) fn choose_member(&mut self, now: Instant) -> Option<Candidate> {
         let mode = self.channel.mode(now, self.node.token);
         self.servers.choose(now, &mut self.rng, self.config.datacenter, mode, self.pool.members())
     }

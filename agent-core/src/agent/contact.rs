@@ -6,8 +6,8 @@ impl Agent<'_> {
     /// Whether the network leads to a server. One that refuses the token counts too, and in a plain Serf pool any member does.
     /// An agent that leaves needs none, so this is then `true`.
     pub fn reaches_server(&self) -> bool {
-        if !self.is_remote() {
-            return self.pool.hears_server(self.now);
+        if let Some(gossip) = self.gossip() {
+            return (gossip.hears_server)(&self.pool, self.now);
         }
         let is_refused = self.problem.latest.is_some_and(|problem| problem != SyncProblem::NoServer);
         self.remote.is_accepted || self.remote.has_begun_to_leave() || is_refused
@@ -18,7 +18,7 @@ impl Agent<'_> {
         if self.is_remote() {
             return self.remote.is_accepted.then(|| self.remote_target());
         }
-        self.candidates().next().map(|server| Target::Address(server.address))
+        self.known_server().map(|server| Target::Address(server.address))
     }
 
     /// A number from the agent's generator, such as the ID of a driver's DNS query. It is not fit for keys.

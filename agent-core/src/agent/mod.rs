@@ -361,7 +361,9 @@ impl<'m> Agent<'m> {
 
     /// Reports the result of an address look-up. An empty list means that there is no address.
     pub fn handle_resolved(&mut self, now: Instant, ticket: Ticket, addresses: &[IpAddr]) {
-        self.pool.handle_resolved(now, ticket, addresses);
+        if let Some(gossip) = self.gossip() {
+            (gossip.handle_resolved)(&mut self.pool, now, ticket, addresses);
+        }
         self.settle(now);
     }
 

@@ -102,16 +102,11 @@ impl Agent<'_> {
         if self.session.is_open() {
             return None;
         }
-        let (mut has_server, mut has_channel) = (false, false);
         let mode = self.channel.mode(self.now, self.node.token);
-        for server in self.candidates() {
-            (has_server, has_channel) = (true, server.has_channel);
-            if has_channel || mode == ChannelMode::Off {
-                break;
-            }
-        }
+        let server = self.known_server();
+        let has_channel = server.is_some_and(|server| server.has_channel);
         match mode {
-            _ if !has_server => Some(SyncProblem::NoServer),
+            _ if server.is_none() => Some(SyncProblem::NoServer),
             ChannelMode::Off => None,
             ChannelMode::Required if self.node.token.is_empty() => Some(SyncProblem::NoToken),
             ChannelMode::Preferred if !has_channel => None,
