@@ -8,6 +8,7 @@
 //! how far a leader has recorded (`other_servers`, `time_file`), and the next leader marks the time since then as a gap.
 
 mod boards;
+mod causes;
 mod changes;
 mod drafts;
 mod other_servers;

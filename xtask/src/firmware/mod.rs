@@ -65,6 +65,8 @@ const FAULTY: &str = "default,faulty";
 const SLEEPER: &str = "sleeper";
 /// The same for `remote.rs`.
 const REMOTE: &str = "remote";
+/// Its features. The other default ones only concern gossip, or code that it does not call.
+const WITHOUT_GOSSIP: &str = "channel,log,names,tcp";
 
 /// The end of the name of a partition table. The start is the same as that of the firmware's file.
 const PARTITIONS: &str = "partitions.csv";
@@ -329,7 +331,8 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
         };
         match features {
             DEFAULT => &mut build,
-            SLEEPER | REMOTE => build.args(["--example", features]),
+            SLEEPER => build.args(["--example", features]),
+            REMOTE => build.args(["--example", features, "--no-default-features", "--features", WITHOUT_GOSSIP]),
             _ => build.args(["--no-default-features", "--features", features]),
         };
         if !slot.is_empty() {

@@ -12,7 +12,7 @@ use agent_store::state::{
     history::{Scope, Update, shorten, stored_id},
 };
 
-use super::{boards, drafts::Drafts, problems::Unlisted, services::Services};
+use super::{boards, causes, drafts::Drafts, problems::Unlisted, services::Services};
 use crate::observer::{Extent, FIRST_RESULT, Moment, NodeKey, Observer, Selection, key_of};
 
 /// Longer causes lose their middle, because errors often end with what matters. In bytes.
@@ -128,13 +128,10 @@ impl Changes {
     /// Compares a new version of a node with the one that the observer still has.
     fn follow_board(&self, key: &NodeKey, entry: Option<&NodeEntry>, time: StoredTime, drafts: &mut Drafts<'_>) {
         if let Some(entry) = entry {
-            boards::follow(
-                drafts.state(),
-                entry,
-                self.observer.node(key),
-                drafts.of(Scope::Node, &entry.node.node, time),
-                time,
-            );
+            let (state, name, earlier) = (drafts.state(), &entry.node.node, self.observer.node(key));
+            let update = drafts.of(Scope::Node, name, time);
+            boards::follow(state, entry, earlier, update, time);
+            causes::follow(state.history().record(Scope::Node, name), entry, earlier, update, time);
         }
     }
 

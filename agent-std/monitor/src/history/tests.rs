@@ -1,3 +1,4 @@
+mod causes;
 mod parts;
 
 use std::sync::Arc;

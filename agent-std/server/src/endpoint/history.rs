@@ -1,13 +1,13 @@
 //! `Internal.History`: the problems, restarts and updates of a node, a service or the cluster.
 
-use std::{cmp::Reverse, collections::HashSet, time::Duration};
+use std::{cell::LazyCell, cmp::Reverse, collections::HashSet, time::Duration};
 
 use agent_base::{
     clock::{StoredTime, UnixTime},
     product::VERSION,
 };
 use agent_health::{Day, Field, ProblemKind, Search, Searched};
-use agent_store::state::history::{DAY, MAX_AGE, Record, Scope};
+use agent_store::state::history::{DAY, MAX_AGE, Record, Scope, causes};
 
 use super::{timelines::Period, *};
 
@@ -95,7 +95,7 @@ pub fn select(
     let is_wanted = |record: &Record, entry: &StoredEntry<&str>| match (scope, record.scope) {
         // A gap that only separates two stretches.
         _ if entry.what == EntryType::Unknown && timeline.shown(entry.start) == timeline.shown(entry.end) => false,
-        _ if is_installation(entry) => false,
+        _ if is_installation(entry) || causes::outage_of(entry).is_some() => false,
         // No node shows that a service is lost.
         (Scope::Cluster, Scope::Service) => entry.is_open(),
         // The removal of a node is news once.
@@ -120,17 +120,25 @@ pub fn select(
     let mut complete_since = timeline.shown_before(now, MAX_AGE);
     let mut found = Vec::from_iter(gap_since.map(|start| table.open_gap(start)).filter(|gap| selection.has(gap)));
     let mut oldest = StoredTime::ZERO;
+    let failed = ProblemKind::Failed.name();
     for record in records.filter(|record| selection.has_site_of(record, scope)) {
         let (is_shown, node) = (is_readable(&record), if record.scope == Scope::Node { &*record.name } else { "" });
         // A node that was added later makes no history incomplete, but one that has lost entries does.
         if std::ptr::eq(record, subject) || record.complete_since > record.since && scope == Scope::Cluster {
             complete_since = complete_since.max(record.complete_since);
         }
-        for entry in record.entries_after(since - Duration::from_millis(1)).filter(|entry| entry.start >= oldest) {
+        let after = since - Duration::from_millis(1);
+        let reported = LazyCell::new(|| causes::after(record, after));
+        for entry in record.entries_after(after).filter(|entry| entry.start >= oldest) {
             if !is_wanted(record, &entry) {
                 continue;
             }
             let mut entry = StoredEntry { node, ..entry };
+            if entry.kind == failed
+                && let Some(cause) = reported.get(&entry.start)
+            {
+                entry.cause = cause;
+            }
             // It is stored as open, because that time must not count as available.
             if entry.what == EntryType::Removed && entry.is_open() {
                 entry.end = entry.start;

@@ -4,6 +4,7 @@
 //! they know, and that have no effect without their other fields, see `Carrier`. Such a server forgets it, and after its
 //! upgrade has the history from some later time on. That is safe because an [`Update`] does not depend on earlier ones.
 
+pub mod causes;
 mod format_1;
 mod limits;
 mod losses;
