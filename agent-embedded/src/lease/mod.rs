@@ -24,8 +24,8 @@ const TRANSACTION: core::ops::Range<usize> = 46..50;
 const OFFERED: usize = 58;
 const CLIENT: core::ops::Range<usize> = 70..76;
 const OPTIONS: usize = 282;
-/// Bytes for the stack's DISCOVER, with a host name of 32 bytes and the options that are added here.
-pub(crate) const MESSAGE: usize = 352;
+/// Bytes for the stack's longest message, with a host name of 32 bytes and the options that are added here.
+pub(crate) const MESSAGE: usize = 360;
 
 /// The UDP ports of a message from the client, and of one to it.
 const TO_SERVER: [u8; 4] = [0, 68, 0, 67];
