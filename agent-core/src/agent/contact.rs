@@ -9,7 +9,10 @@ impl Agent<'_> {
         if let Some(gossip) = self.gossip() {
             return (gossip.hears_server)(&self.pool, self.now);
         }
-        let is_refused = self.problem.latest.is_some_and(|problem| problem != SyncProblem::NoServer);
+        let is_refused = matches!(
+            self.problem.latest,
+            Some(SyncProblem::TokenRefused | SyncProblem::Denied | SyncProblem::Rejected)
+        );
         self.remote.is_accepted || self.remote.has_begun_to_leave() || is_refused
     }
 

@@ -4,7 +4,12 @@
 //! code behind it.
 
 use super::{Agent, CommandError, Output, StreamId, StreamInput, Ticket};
-use crate::{net::{IpAddr, SocketAddr}, pool::Pool, rpc::Candidate, time::Instant};
+use crate::{
+    net::{IpAddr, SocketAddr},
+    pool::Pool,
+    rpc::Candidate,
+    time::Instant,
+};
 
 /// Each field calls the method with its name.
 #[allow(clippy::type_complexity, reason = "these are the signatures of the methods")]

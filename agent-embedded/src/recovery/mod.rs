@@ -190,5 +190,5 @@ impl Recovery {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "channel"))]
 mod tests;

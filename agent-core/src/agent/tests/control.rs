@@ -73,6 +73,42 @@ fn the_first_registration_has_the_start_and_is_not_repeated() {
 }
 
 #[test]
+fn reports_about_the_network_are_registered_once_and_give_way_to_other_metadata() {
+    use crate::agent::{OUTAGE_KEY, WIFI_KEY};
+
+    let mut world = World::board();
+    world.agent.report_outage("1 no-wifi 90");
+    for _ in 0..10 {
+        world.agent.report_wifi("barn");
+        world.run(secs(60));
+    }
+    assert_eq!([OUTAGE_KEY, WIFI_KEY].map(|key| world.server.node["Meta"][key].clone()), ["1 no-wifi 90", "barn"]);
+    assert_eq!(world.server.take_methods().iter().filter(|method| *method == "Register").count(), 1);
+
+    // The value grows until the registration has no room for the reports any more.
+    let mut len = 0;
+    while !world.server.node["Meta"][WIFI_KEY].is_null() {
+        len += 20;
+        let value: &str = "x".repeat(len).leak();
+        world.agent.set_meta(world.now, Vec::leak(vec![("long", value)]));
+        world.run(secs(60));
+        assert_eq!(world.server.node["Meta"]["long"], value);
+    }
+}
+
+#[test]
+fn a_gossiping_board_has_contact_while_it_is_not_alone_and_anything_arrives() {
+    let mut world = World::new(true);
+    assert!(!world.agent.reaches_server() && world.agent.current_server().is_none());
+    world.meet_server();
+    assert!(world.agent.reaches_server() && world.agent.current_server().is_some());
+    let silence = world.agent.config.pool.timing.probe_interval.saturating_mul(5);
+    assert!(!world.agent.pool.hears_server(world.now + silence));
+    world.lose("s1");
+    assert!(!world.agent.reaches_server());
+}
+
+#[test]
 fn a_wake_up_only_makes_a_board_ask() {
     let mut world = World::board();
     world.ping(5);

@@ -251,6 +251,18 @@ fn a_download_starves_nothing() {
 }
 
 #[test]
+fn a_server_that_refuses_the_token_counts_as_reached() {
+    let mut site = Site::idle();
+    assert!(site.agent.reaches_server() && site.agent.current_server().is_some());
+    site.error = "ACL not found";
+    site.run(90);
+    assert!(site.agent.reaches_server() && site.agent.current_server().is_none());
+    site.hung = vec![1, 2, 3];
+    site.run(90);
+    assert!(!site.agent.reaches_server());
+}
+
+#[test]
 fn an_idle_board_sends_only_short_heartbeats() {
     let mut site = Site::idle();
     site.run(900);

@@ -37,7 +37,9 @@ pub(super) fn follow(
     let drafted = update.ended.iter().chain(&update.open).map(StoredEntry::as_ref);
     let recent: Vec<_> = stored.chain(drafted).collect();
     let failed = ProblemKind::Failed.name();
-    let Some(outage) = recent.iter().filter(|entry| entry.kind == failed).max_by_key(|entry| entry.start) else { return };
+    let Some(outage) = recent.iter().filter(|entry| entry.kind == failed).max_by_key(|entry| entry.start) else {
+        return;
+    };
     if recent.iter().any(|entry| causes::outage_of(entry) == Some(outage.start)) {
         return;
     }

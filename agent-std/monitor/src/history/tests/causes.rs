@@ -29,8 +29,10 @@ fn site() -> Site {
 fn a_report_becomes_the_cause_of_the_last_outage_and_no_entry() {
     let mut site = site();
     site.away(200, 300).away(400, 700).reports(705, "1", "2 no-wifi 290");
-    let expected =
-        ["200-300 oven critical no answer: silent", "400-700 oven critical no answer: the board had no Wi-Fi for 4 min"];
+    let expected = [
+        "200-300 oven critical no answer: silent",
+        "400-700 oven critical no answer: the board had no Wi-Fi for 4 min",
+    ];
     assert_eq!([site.lines("oven"), site.lines("")], [expected; 2]);
     assert_eq!(site.times("oven").1, 400_000);
 }
