@@ -125,6 +125,10 @@ fn ask_servers(
     let reply = reply.and_then(|(len, from)| Some((net::v4(from.ip())?, from.port(), room.get(..len)?)));
     for (at, wanted) in all.iter_mut().enumerate() {
         let (name, mut look_up) = (wanted.name(), wanted.look_up);
+        // A check of the board's own service may have this name, which DNS servers need not know (RFC 6761 §6.3).
+        if name == "localhost" {
+            return Some((at, Some(Ipv4Addr::LOCALHOST)));
+        }
         if let Some((ip, port, reply)) = reply
             && let Some(found) = look_up.on_reply(name, servers, core::net::SocketAddrV4::new(ip, port), reply)
         {
