@@ -5,12 +5,14 @@
  * first five requests, packets for the host are dropped, and it is asked for less and less often.
  *
  * For that, the port replaces etharp_output as the output function of the default interface, which also serves the
- * firmware's own sockets. Define LICTOR_PLAIN_ARP to prevent that, as firmware with LWIP_HOOK_ETHARP_GET_GW must. */
+ * firmware's own sockets. Define LICTOR_PLAIN_ARP to prevent that, as firmware with LWIP_HOOK_ETHARP_GET_GW must.
+ * lwip_segments.h sees the packets in the same function. */
 #ifndef LICTOR_LWIP_NEIGHBOURS_H
 #define LICTOR_LWIP_NEIGHBOURS_H
 #include "lwip/etharp.h"
 #include "lwip/netif.h"
 #include "lwip/sys.h"
+#include "lwip_segments.h"
 
 #if LWIP_ARP && !defined(LICTOR_PLAIN_ARP) && !defined(LWIP_HOOK_ETHARP_GET_GW)
 enum {
@@ -72,6 +74,7 @@ static err_t output_to_neighbour(struct netif *interface, struct pbuf *packet, c
     const u32_t now = sys_now();
     forget_answered(interface, now);
     const ip4_addr_t *hop = next_hop(interface, to);
+    if (hop && hop != to) limit_segments(interface, packet);
     struct neighbour *it = hop && !has_answered(interface, hop) ? remember(hop, now) : NULL;
     if (!it || now - it->since < PENDING_MS) return etharp_output(interface, packet, to);
 

@@ -21,6 +21,7 @@
 #endif
 
 #include "lwip_neighbours.h"
+#include "lwip_recovery.h"
 
 /* What a socket is. ARRIVED: lwIP has accepted the connection, but the library has not. */
 enum { FREE, DATAGRAMS, LISTENER, CONNECTING, ARRIVED, OPEN };
@@ -172,6 +173,7 @@ int lictor_port_listen(const lictor_address *own) {
     if (!tcp) return give_up(socket);
     sockets[socket].tcp = tcp;
     tcp_accept(tcp, on_accept);
+    add_own_port(socket, tcp->local_port);
     return socket;
 }
 
@@ -194,6 +196,8 @@ int lictor_port_connect(const lictor_address *to) {
     struct tcp_pcb *tcp = tcp_new();
     if (!tcp) return give_up(socket);
     attach(socket, tcp);
+    if (tcp_bind(tcp, IP4_ADDR_ANY, 0) != ERR_OK) return give_up(socket);
+    add_own_port(socket, tcp->local_port);
     return tcp_connect(tcp, &ip, to->port, on_connected) == ERR_OK ? socket : give_up(socket);
 }
 
@@ -201,6 +205,7 @@ int lictor_port_connected(int socket) {
     const struct tcp_pcb *tcp = sockets[socket].tcp;
     if (sockets[socket].kind == OPEN) return LICTOR_OK;
     if (!tcp) return sockets[socket].error;
+    request_task(TASK_UPDATE);
     return is_unreachable(ip_2_ip4(&tcp->remote_ip)) ? LICTOR_SYSTEM : LICTOR_AGAIN;
 }
 
@@ -227,6 +232,7 @@ void lictor_port_close(int number) {
     lictor_address from;
     uint8_t byte;
     while (lictor_port_receive_from(number, &byte, 1, &from) >= 0) {}
+    remove_own_port(number);
     if (socket->udp) udp_remove(socket->udp);
     if (socket->unread) pbuf_free(socket->unread);
     if (socket->tcp && socket->kind != LISTENER) {
@@ -258,6 +264,7 @@ static void on_name(const char *name, const ip_addr_t *ip, void *hash) {
 
 int lictor_port_resolve(const char *name, uint8_t ip[4]) {
     uintptr_t hash = 5381;
+    if (awaits_name_servers) return LICTOR_AGAIN;
     watch_neighbours();
     for (const char *letter = name; *letter; letter++) hash = hash * 33 + (uint8_t)*letter;
     const int is_stale = look_up.result != LICTOR_AGAIN && sys_now() - look_up.ended > RESULT_MS;

@@ -33,6 +33,7 @@
 #endif
 
 #include "lwip_neighbours.h"
+#include "lwip_recovery.h"
 #else
 #include <errno.h>
 #include <fcntl.h>
@@ -72,7 +73,7 @@ static void from_sockaddr(const struct sockaddr_in *address, lictor_address *out
 }
 
 static int give_up(int socket) {
-    CALL(close)(socket);
+    lictor_port_close(socket);
     return LICTOR_SYSTEM;
 }
 
@@ -94,6 +95,20 @@ static int open_socket(int type) {
     return prepare(CALL(socket)(AF_INET, type, type == SOCK_STREAM ? IPPROTO_TCP : IPPROTO_UDP), type);
 }
 
+/* Keeps the segments of a TCP socket small, because many tunnels drop large packets without a word. Every path carries 576 bytes
+ * (RFC 1122 §3.3.3). With lwIP, the socket must be bound. */
+static void use_small_segments(int socket) {
+#ifdef LICTOR_LWIP
+    struct sockaddr_in own;
+    socklen_t length = sizeof own;
+    if (lwip_getsockname(socket, (struct sockaddr *)&own, &length) == 0) add_own_port(socket, ntohs(own.sin_port));
+#elif defined(TCP_MAXSEG)
+    const int size = 536;
+    setsockopt(socket, IPPROTO_TCP, TCP_MAXSEG, &size, sizeof size);
+#endif
+    (void)socket;
+}
+
 static int bound(int type, const lictor_address *own) {
     const int on = 1;
     const struct sockaddr_in address = to_sockaddr(own);
@@ -107,7 +122,9 @@ int lictor_port_bind(const lictor_address *own) { return bound(SOCK_DGRAM, own);
 
 int lictor_port_listen(const lictor_address *own) {
     const int socket = bound(SOCK_STREAM, own);
-    return socket >= 0 && CALL(listen)(socket, 4) < 0 ? give_up(socket) : socket;
+    if (socket < 0) return socket;
+    use_small_segments(socket);
+    return CALL(listen)(socket, 4) < 0 ? give_up(socket) : socket;
 }
 
 int lictor_port_send_to(int socket, const uint8_t *bytes, size_t size, const lictor_address *to) {
@@ -132,10 +149,21 @@ int lictor_port_accept(int socket, lictor_address *from) {
     return prepare(accepted, SOCK_STREAM);
 }
 
+static int open_for_connecting(void) {
+    const int socket = open_socket(SOCK_STREAM);
+#ifdef LICTOR_LWIP
+    const lictor_address any = {{0, 0, 0, 0}, 0};
+    const struct sockaddr_in own = to_sockaddr(&any);
+    if (socket >= 0 && lwip_bind(socket, (const struct sockaddr *)&own, sizeof own) < 0) return give_up(socket);
+#endif
+    return socket;
+}
+
 int lictor_port_connect(const lictor_address *to) {
     const struct sockaddr_in address = to_sockaddr(to);
-    const int socket = open_socket(SOCK_STREAM);
+    const int socket = open_for_connecting();
     if (socket < 0) return socket;
+    use_small_segments(socket);
     const int begun = result(CALL(connect)(socket, (const struct sockaddr *)&address, sizeof address));
     return begun == 0 || begun == LICTOR_AGAIN ? socket : give_up(socket);
 }
@@ -146,6 +174,7 @@ static int unanswered(int socket) {
     struct sockaddr_in peer;
     socklen_t length = sizeof peer;
     ip4_addr_t ip;
+    request_task(TASK_UPDATE);
     if (lwip_getpeername(socket, (struct sockaddr *)&peer, &length) < 0) return LICTOR_AGAIN;
     memcpy(&ip, &peer.sin_addr, 4);
     if (is_unreachable(&ip)) return LICTOR_SYSTEM;
@@ -169,15 +198,32 @@ int lictor_port_send(int socket, const uint8_t *bytes, size_t size) {
 
 int lictor_port_receive(int socket, uint8_t *bytes, size_t size) { return result(CALL(recv)(socket, bytes, size, 0)); }
 
-void lictor_port_close(int socket) { CALL(close)(socket); }
+void lictor_port_close(int socket) {
+#ifdef LICTOR_LWIP
+    remove_own_port(socket);
+#endif
+    CALL(close)(socket);
+}
 
 #ifndef LICTOR_LWIP
+static uint32_t number_of(const struct addrinfo *entry) {
+    return ntohl(((const struct sockaddr_in *)(const void *)entry->ai_addr)->sin_addr.s_addr);
+}
+
 /* This blocks until the name server answers. */
 int lictor_port_resolve(const char *name, uint8_t ip[4]) {
     struct addrinfo hints = {.ai_family = AF_INET, .ai_socktype = SOCK_STREAM}, *found;
     if (getaddrinfo(name, NULL, &hints, &found) != 0) return LICTOR_UNKNOWN;
-    memcpy(ip, &((const struct sockaddr_in *)(const void *)found->ai_addr)->sin_addr, 4);
+    uint32_t lowest, chosen = number_of(found);
+    memcpy(&lowest, ip, 4);
+    lowest = ntohl(lowest);
+    for (const struct addrinfo *other = found->ai_next; other && lowest; other = other->ai_next) {
+        /* The difference wraps around, so the addresses below `lowest` come last. */
+        if (number_of(other) - lowest < chosen - lowest) chosen = number_of(other);
+    }
     freeaddrinfo(found);
+    chosen = htonl(chosen);
+    memcpy(ip, &chosen, 4);
     return LICTOR_OK;
 }
 #elif LWIP_DNS
@@ -207,6 +253,7 @@ static void begin_look_up(void *arg) {
 
 int lictor_port_resolve(const char *name, uint8_t ip[4]) {
     int found;
+    if (awaits_name_servers) return LICTOR_AGAIN;
     SYS_ARCH_GET(look_up.result, found);
     if (found == LICTOR_AGAIN) return found;
     if (!*name || strlen(name) >= sizeof look_up.name) return LICTOR_UNKNOWN;

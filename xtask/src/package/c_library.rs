@@ -141,7 +141,8 @@ fn host() -> Result<Processor> {
 fn copy_sources(files: &Path) -> Result<()> {
     copy_all(&["CMakeLists.txt", "esp-idf", "esphome", "example", "include", "pico-sdk", "port"], files)?;
     copy_all(&["include"], &files.join(COMPONENT))?;
-    copy_all(&["port/sockets.c", "port/lwip_neighbours.h"], &files.join(COMPONENT).join("port"))
+    let headers = ["port/lwip_lease.h", "port/lwip_neighbours.h", "port/lwip_recovery.h", "port/lwip_segments.h"];
+    copy_all(&[&["port/sockets.c"], &headers[..]].concat(), &files.join(COMPONENT).join("port"))
 }
 
 /// Copies files and folders, whose paths begin at the crate, into `folder`.
