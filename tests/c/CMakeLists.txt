@@ -1,9 +1,10 @@
 # The trial on an emulated board, built from the archive as users' firmware is. BOARD is mps2 or virt, LICTOR the
 # unpacked archive, and SOURCES the folder of sources.sh. ERRNO is LWIP_ERRNO_STDINCLUDE or LWIP_PROVIDE_ERRNO.
+# FLAGS has more options for the compiler.
 cmake_minimum_required(VERSION 3.16)
 set(CMAKE_SYSTEM_NAME Generic)
 set(CMAKE_TRY_COMPILE_TARGET_TYPE STATIC_LIBRARY)
-set(CMAKE_C_FLAGS "-std=c11 -Os -Wall -Wextra -ffunction-sections -fdata-sections -D${ERRNO}")
+set(CMAKE_C_FLAGS "-std=c11 -Os -Wall -Wextra -ffunction-sections -fdata-sections -D${ERRNO} ${FLAGS}")
 set(lwip ${SOURCES}/lwip/src)
 set(kernel ${SOURCES}/freertos/FreeRTOS-Kernel)
 file(GLOB system ${lwip}/core/*.c ${lwip}/core/ipv4/*.c ${lwip}/netif/ethernet.c)

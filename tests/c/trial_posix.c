@@ -1,4 +1,4 @@
-/* The trial on Linux: trial INPUT ADDRESS. The file INPUT has a page of settings in 1,024 bytes, and then saved state.
+/* The trial on Linux: trial INPUT [ADDRESS]. The file INPUT has a page of settings in 1,024 bytes, and then saved state.
  * A file beside the program stands for RAM that survives a reset. */
 #define _DEFAULT_SOURCE
 #include <fcntl.h>
@@ -31,7 +31,7 @@ static void *other_task(void *arg) {
 int main(int count, char **arguments) {
     /* Both are on the heap, so that valgrind sees every access outside of them, and after their end. */
     char *input = malloc(1024 + LICTOR_SAVED_SIZE), *memory = malloc(LICTOR_MEMORY(16));
-    FILE *file = count == 3 ? fopen(arguments[1], "rb") : NULL;
+    FILE *file = count == 2 || count == 3 ? fopen(arguments[1], "rb") : NULL;
     if (!file || !fread(input, 1024 + LICTOR_SAVED_SIZE, 1, file)) return 2;
     fclose(file);
     char path[4096];
@@ -43,7 +43,9 @@ int main(int count, char **arguments) {
     lictor_config config = {.board = "linux", .address = arguments[2], .settings = input, .settings_size = 1024};
     config.saved = input + 1024;
     config.saved_size = LICTOR_SAVED_SIZE;
-    if (trial_start(&config, memory, LICTOR_MEMORY(16)) != LICTOR_OK) return 1;
+    int started;
+    while ((started = trial_start(&config, memory, LICTOR_MEMORY(16))) == LICTOR_AGAIN) sleep(1);
+    if (started != LICTOR_OK) return 1;
     free(input);
 
     pthread_t other;

@@ -29,6 +29,8 @@ pub const TIMEOUT: Duration = Duration::from_secs(180);
 pub const NAME: &str = "kitchen";
 /// A gossip key.
 pub const KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
+/// Bytes of the file with the input of the trial: settings, saved state, entropy and a seed.
+pub(crate) const INPUT: usize = 1024 + 256 + 64 + 4;
 
 /// The path of a file in `tests/c`.
 pub fn source(name: &str) -> PathBuf {
@@ -159,7 +161,7 @@ impl Device {
     pub fn start(launch: Launch<'_>, page: &[u8], saved: &[u8]) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         // The layout of `board_input` in tests/c/board/board.c. What is not written is erased flash.
-        let mut input = [0xff; 1024 + 256 + 64 + 4];
+        let mut input = [0xff; INPUT];
         input[..page.len()].copy_from_slice(page);
         input[1024..][..saved.len()].copy_from_slice(saved);
         std::io::Read::read_exact(&mut fs::File::open("/dev/urandom")?, &mut input[1024 + 256..])?;

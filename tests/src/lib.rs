@@ -4,6 +4,7 @@
 //! answers       clients with different tokens, whose answers must not be mixed up
 //! bench         benchmarks of Lictor beside the real Consul
 //! browser       a real browser that opens the web UI
+//! c_board       emulated boards with lwIP that run firmware in C
 //! c_device      firmware in C, and what it must do on every port
 //! channel       a board's encrypted channel, with calls of any content
 //! clients       programs and libraries that use Consul's HTTP API
@@ -33,6 +34,7 @@
 pub mod answers;
 pub mod bench;
 pub mod browser;
+pub mod c_board;
 pub mod c_device;
 pub mod channel;
 pub mod clients;

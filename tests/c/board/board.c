@@ -12,9 +12,10 @@
 extern const struct {
     uint8_t settings[1024], saved[LICTOR_SAVED_SIZE], entropy[64];
     uint32_t seed;
+    uint8_t number; /* the last byte of the MAC address */
 } board_input;
 
-const uint8_t board_mac[6] = {2, 0, 0, 0, 0, 1};
+static uint8_t board_mac[6] = {2};
 struct netif board_interface;
 
 static void print(const char *text) {
@@ -77,6 +78,7 @@ static err_t set_up(struct netif *interface) {
 }
 
 void board_network(netif_input_fn input) {
+    board_mac[5] = board_input.number;
     netif_set_default(netif_add_noaddr(&board_interface, NULL, set_up, input));
     netif_set_up(&board_interface);
     dhcp_start(&board_interface);

@@ -2,7 +2,6 @@
 #include "lwip/netif.h"
 #include "trial.h"
 
-extern const uint8_t board_mac[6];
 extern struct netif board_interface;
 
 /* Each board defines these. */

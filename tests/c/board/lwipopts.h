@@ -1,4 +1,4 @@
-/* CMakeLists.txt sets NO_SYS, and the kind of errno. */
+/* CMakeLists.txt sets NO_SYS, the kind of errno, and perhaps FULL_SEGMENTS. */
 #define LWIP_SOCKET (!NO_SYS)
 #define LWIP_NETCONN 0
 #define SYS_LIGHTWEIGHT_PROT (!NO_SYS)
@@ -12,7 +12,12 @@
 #define LWIP_STATS 0
 #define SO_REUSE 1
 #define MEM_ALIGNMENT 4
+#ifdef FULL_SEGMENTS /* as with ESP-IDF and the Pico SDK */
+#define TCP_MSS 1460
+#define MEM_SIZE 16000
+#else
 #define MEM_SIZE 6000
+#endif
 #define PBUF_POOL_SIZE 12
 #include "route.h"
 

@@ -4,7 +4,6 @@
 use std::{
     fs,
     net::IpAddr,
-    os::fd::AsRawFd as _,
     path::{Path, PathBuf},
     process::Command,
     sync::LazyLock,
@@ -14,6 +13,7 @@ use std::{
 use agent_embedded::provision::{MAX_IMAGE, Settings};
 use agent_tests::{
     Result,
+    c_board::{Board, LIBC_ERRNO, MPS2, SOURCES, VIRT},
     c_device::{self, Device, NAME, Trial, finds_thermo, source},
     cli::{is_refused, output},
     cluster::{Builder, Cluster, Router, Status},
@@ -23,7 +23,6 @@ use agent_tests::{
     wait, xtask,
 };
 use base64::Engine as _;
-use rustix::io::{FdFlags, fcntl_setfd};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -34,58 +33,19 @@ const STACK: usize = 8 * 1024;
 
 const ARM: &str = "arm-none-eabi-";
 const RISCV: &str = "riscv64-unknown-elf-";
-const LIBC_ERRNO: &str = "LWIP_ERRNO_STDINCLUDE";
 const VARIANTS: [&str; 2] = ["lictor", "lictor_quiet"];
 
-/// The archive, and lwIP and FreeRTOS.
-static FILES: LazyLock<(PathBuf, PathBuf)> = LazyLock::new(|| {
+/// The archive.
+static ARCHIVE: LazyLock<PathBuf> = LazyLock::new(|| {
     let folder = output(xtask::command().args(["package", "--c"])).expect("the archive is built");
-    let sources = root().join("target/c/sources");
-    output(Command::new("bash").arg(source("sources.sh")).arg(&sources)).expect("the sources are downloaded");
-    (Path::new(folder.trim()).join(format!("lictor-c-{}.tar.gz", env!("CARGO_PKG_VERSION"))), sources)
+    Path::new(folder.trim()).join(format!("lictor-c-{}.tar.gz", env!("CARGO_PKG_VERSION")))
 });
-
-/// An emulated board.
-struct Board {
-    /// Its name in `tests/c/CMakeLists.txt`.
-    name: &'static str,
-    qemu: &'static [&'static str],
-    /// Where `board_input` is.
-    input: u32,
-}
-
-const MPS2: Board = Board {
-    name: "mps2",
-    qemu: &["qemu-system-arm", "-M", "mps2-an386", "-net", "nic,netdev=lan,macaddr=02:00:00:00:00:01"],
-    input: 504 * 1024,
-};
-const VIRT: Board = Board {
-    name: "virt",
-    qemu: &[
-        "qemu-system-riscv32",
-        "-M",
-        "virt",
-        "-bios",
-        "none",
-        "-device",
-        "virtio-net-device,netdev=lan,mac=02:00:00:00:00:01",
-    ],
-    input: 0x8000_0000 + 504 * 1024,
-};
 
 /// Returns a new folder with the files of the archive.
 fn unpack() -> Result<TempDir> {
     let folder = tempfile::tempdir()?;
-    output(Command::new("tar").args(["--strip-components=1", "-xf"]).arg(&FILES.0).current_dir(folder.path()))?;
+    output(Command::new("tar").args(["--strip-components=1", "-xf"]).arg(&*ARCHIVE).current_dir(folder.path()))?;
     Ok(folder)
-}
-
-/// Builds the project in `project` into the folder `build` of the archive.
-fn cmake(archive: &TempDir, project: &Path, options: &[String]) -> Result<PathBuf> {
-    let build = archive.path().join("build");
-    output(Command::new("cmake").arg("-S").arg(project).arg("-B").arg(&build).args(options))?;
-    output(Command::new("cmake").arg("--build").arg(&build))?;
-    Ok(build)
 }
 
 /// The bytes of flash and of static RAM of a library.
@@ -101,8 +61,10 @@ fn size(tools: &str, library: &Path) -> Result<(usize, usize)> {
 #[test]
 fn the_example_builds_with_cmake_and_joins() {
     let archive = unpack().unwrap();
-    let build = cmake(&archive, archive.path(), &[]).unwrap();
-    c_device::example_joins(&build.join("thermometer")).unwrap();
+    for arguments in [["-B", "build"], ["--build", "build"]] {
+        output(Command::new("cmake").args(arguments).current_dir(archive.path())).unwrap();
+    }
+    c_device::example_joins(&archive.path().join("build/thermometer")).unwrap();
 }
 
 #[test]
@@ -115,7 +77,7 @@ fn the_guide_works_as_printed() {
     const FIRMWARE: &str = "the firmware of the other tests does the same";
     let steps = vec![
         ("", SetUp),
-        ("", Instead(ONE, format!("cp {} lictor-c-{}.tar.gz", FILES.0.display(), env!("CARGO_PKG_VERSION")).leak())),
+        ("", Instead(ONE, format!("cp {} lictor-c-{}.tar.gz", ARCHIVE.display(), env!("CARGO_PKG_VERSION")).leak())),
         ("static char memory", Skips(FIRMWARE)),
         ("tar", Runs(ONE)),
         ("cd", Runs(ONE)),
@@ -188,7 +150,7 @@ fn the_ports_refuse_the_default_limits_of_lwip() {
         fs::write(archive.path().join("include/lwipopts.h"), options).unwrap();
         let mut gcc = Command::new("arm-none-eabi-gcc");
         gcc.args(["-E", "-o", "port.i", "-DLICTOR_LWIP", "-Iinclude"]).arg(format!("port/{port}"));
-        gcc.arg("-I").arg(FILES.1.join("lwip/src/include")).arg("-I").arg(source("board"));
+        gcc.arg("-I").arg(SOURCES.join("lwip/src/include")).arg("-I").arg(source("board"));
         is_refused(output(gcc.current_dir(archive.path())), &format!("Lictor needs {limit}")).unwrap();
     }
 }
@@ -196,7 +158,7 @@ fn the_ports_refuse_the_default_limits_of_lwip() {
 #[test]
 fn lwip_spends_little_on_dead_neighbours() -> Result<()> {
     let archive = unpack()?;
-    let lwip = FILES.1.join("lwip/src");
+    let lwip = SOURCES.join("lwip/src");
     let mut cc = Command::new("cc");
     cc.args(["-DNO_SYS=1", "-Iinclude", "-o", "program", "port/lwip_raw.c"]).arg(source("neighbours.c"));
     cc.arg("-I").arg(lwip.join("include")).arg("-I").arg(source("board")).arg(lwip.join("netif/ethernet.c"));
@@ -217,7 +179,7 @@ fn the_ports_for_lwip_forget_the_result_of_a_look_up_that_was_given_up() -> Resu
         cc.args(["-DLICTOR_LWIP", "-DLICTOR_PLAIN_ARP", "-ffunction-sections", "-fdata-sections", "-Wl,--gc-sections"]);
         cc.args([format!("-D{LIBC_ERRNO}"), format!("-DNO_SYS={has_no_system}"), format!("port/{port}")]);
         cc.args(["-std=c11", "-Iinclude", "-o", "program"]).arg(source("lookups.c"));
-        for folder in [FILES.1.join("lwip/src/include"), source("board")] {
+        for folder in [SOURCES.join("lwip/src/include"), source("board")] {
             cc.arg("-I").arg(folder);
         }
         output(cc.current_dir(archive.path()))?;
@@ -228,14 +190,7 @@ fn the_ports_for_lwip_forget_the_result_of_a_look_up_that_was_given_up() -> Resu
 
 /// Starts the firmware `elf` behind `router`.
 fn start(board: &Board, elf: &Path, router: &Router, input: &Path, log: &Path) -> Result<Process> {
-    let cable = router.plug(1)?;
-    let mut qemu = Command::new(board.qemu[0]);
-    qemu.args(&board.qemu[1..]).args(["-display", "none", "-monitor", "none", "-serial", "stdio", "-kernel"]).arg(elf);
-    qemu.arg("-netdev").arg(format!("dgram,id=lan,local.type=fd,local.str={}", cable.as_raw_fd()));
-    qemu.arg("-device").arg(format!("loader,file={},addr={:#x},force-raw=on", input.display(), board.input));
-    // QEMU inherits the cable.
-    fcntl_setfd(&cable, FdFlags::empty())?;
-    Process::start(board.name, qemu, log)
+    board.start(elf, 1, &router.plug(1)?, input, log)
 }
 
 /// Starts a cluster with a network for the board, whose frames are recorded.
@@ -291,14 +246,8 @@ fn beside_consul(board: &Board, elf: &Path) -> Result<usize> {
 /// Returns the archive, and the folder in it with the board's firmware. Without `processor`, CMake chooses the library.
 fn build(board: &Board, processor: &str, errno: &str) -> Result<(TempDir, PathBuf)> {
     let archive = unpack()?;
-    let options = [
-        format!("-DLICTOR_PROCESSOR={processor}"),
-        format!("-DERRNO={errno}"),
-        format!("-DBOARD={}", board.name),
-        format!("-DLICTOR={}", archive.path().display()),
-        format!("-DSOURCES={}", FILES.1.display()),
-    ];
-    let build = cmake(&archive, &source(""), &options)?;
+    let options = [format!("-DLICTOR_PROCESSOR={processor}"), format!("-DERRNO={errno}")];
+    let build = board.build(archive.path(), &options, &["lictor.elf", "lictor_quiet.elf"])?;
     Ok((archive, build))
 }
 
