@@ -37,7 +37,7 @@ use crate::{
 };
 
 /// The router's address in the LAN, whose prefix has 24 bits.
-const GATEWAY: Ipv4Addr = private(254);
+pub const GATEWAY: Ipv4Addr = private(254);
 /// The router's public address.
 pub const SOURCE: Ipv4Addr = public(200);
 /// The servers' port for boards, as in the manual. The datacenter is a namespace of its own, so it is free.
@@ -99,7 +99,8 @@ impl Namespace {
         hosts::inside(&self.0, work)
     }
 
-    fn shell(&self, script: &str) -> Result<String> {
+    /// Runs a script here, and returns what it prints. All its commands must succeed.
+    pub fn shell(&self, script: &str) -> Result<String> {
         self.inside(|| output(Command::new("sh").args(["-ec", script])))
     }
 
@@ -155,7 +156,8 @@ pub struct Nat {
     pub datacenter: Namespace,
     /// The boards' network. It has no DHCP.
     pub lan: Switch,
-    router: Namespace,
+    /// The router, with the interfaces `lan` and `wan`, and the nftables table `router`.
+    pub router: Namespace,
     uplink: Switch,
     uplink_ports: [Port; 2],
 }
@@ -202,6 +204,20 @@ impl Nat {
         self.datacenter
             .shell(&format!("nft add rule edge ports ip daddr {from} ip protocol tcp dnat to {to}"))
             .map(drop)
+    }
+
+    /// Gives the datacenter the address `server`, and a route to all of 192.168.0.0/16, as a VPN does. Boards can then gossip. Only
+    /// connections to the [`BOARD_PORT`] still have NAT, but the firewall tracks all.
+    pub fn route_between_sites(&self, server: Ipv4Addr) -> Result<()> {
+        self.datacenter.shell(&format!(
+            "ip address add {server}/24 dev wan; ip route add 192.168.0.0/16 via {SOURCE} src {server}"
+        ))?;
+        let rules = format!(
+            "nft insert rule router firewall ct state new accept
+             nft insert rule router source meta l4proto udp accept
+             nft insert rule router source tcp dport != {BOARD_PORT} accept"
+        );
+        self.router.shell(&rules).map(drop)
     }
 
     /// Adds a router with the public address `source`. It reaches `server`, which must be [forwarded](Nat::forward).

@@ -79,6 +79,8 @@ pub const APPRISE: [Package; 3] = [
 pub const IP: Package = Package { name: "iproute2", provides: "ip" };
 /// The NAT router in front of remote boards.
 pub const NFT: Package = Package { name: "nftables", provides: "nft" };
+/// The DHCP client of a Linux machine beside those boards.
+pub const UDHCPC: Package = Package { name: "udhcpc", provides: "udhcpc" };
 /// The load balancer in front of their servers.
 pub const HAPROXY: Package = Package { name: "haproxy", provides: "/usr/sbin/haproxy" };
 
@@ -109,6 +111,14 @@ pub const C_FIRMWARE: [Package; 7] = [
     Package { name: "gcc-riscv64-unknown-elf", provides: "riscv64-unknown-elf-gcc" },
     Package { name: "picolibc-riscv64-unknown-elf", provides: "/usr/lib/picolibc/riscv64-unknown-elf" },
 ];
+
+/// What the long tests with unfriendly routers need: firmware in C, and multicast DNS for Linux.
+pub const UNFRIENDLY_NETWORKS: [Package; 9] = {
+    let [cmake, make, arm, newlib, cpp, riscv, picolibc] = C_FIRMWARE;
+    let avahi = Package { name: "avahi-daemon", provides: "avahi-daemon" };
+    let resolver = Package { name: "libnss-mdns", provides: "/usr/share/doc/libnss-mdns" };
+    [cmake, make, arm, newlib, cpp, riscv, picolibc, avahi, resolver]
+};
 
 /// Knot's DNS client.
 pub const KDIG: Package = Package { name: "knot-dnsutils", provides: "kdig" };

@@ -81,5 +81,6 @@ mod two_sites;
 mod ui_actions;
 #[cfg(feature = "long")]
 mod ui_boards;
+mod unfriendly_routers;
 #[cfg(feature = "long")]
 mod windows;

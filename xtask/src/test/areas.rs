@@ -214,6 +214,7 @@ pub const MODULES: &[Module] = &[
     module("ui_pages", Cli, 50),
     module("ui_problems", Cli, 45),
     module("ui_states", Cli, 55),
+    module("unfriendly_routers", Boards, 60),
     module("walkthrough", Cli, 20),
     // It builds the program for Windows.
     Module { name: "windows", area: Boards, seconds: 1200, alone: false, long: true },
@@ -255,7 +256,7 @@ impl Module {
             _ if self.long => Some(self.seconds),
             "answers" => Some(1800),
             "site" | "stolen_board" => Some(1200),
-            "board_histories" | "interop_join" | "strangers" => Some(900),
+            "board_histories" | "interop_join" | "strangers" | "unfriendly_routers" => Some(900),
             "known_truth" => Some(1200),
             "hostile_load" | "mesh_proxy" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear"
             | "stale_health" => Some(600),
@@ -277,6 +278,7 @@ impl Module {
             "patroni" => &packages::PATRONI,
             "first_year" => &packages::VIRTUAL_MACHINE,
             "ui_phone" => &[packages::CADDY],
+            "unfriendly_routers" => &packages::UNFRIENDLY_NETWORKS,
             "windows" => &packages::WINE,
             _ => &[],
         }

@@ -184,7 +184,7 @@ pub fn packages_of(areas: &[Area], starts_agents: bool) -> Vec<Package> {
     }
     if areas.contains(&Area::Boards) {
         needed.extend(packages::C_TESTS);
-        needed.push(packages::NFT);
+        needed.extend([packages::NFT, packages::UDHCPC]);
     }
     if areas.contains(&Area::Boards) || areas.contains(&Area::Lints) {
         needed.extend(firmware::QEMU);
