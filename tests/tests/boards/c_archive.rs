@@ -157,10 +157,20 @@ fn the_ports_refuse_the_default_limits_of_lwip() {
 
 #[test]
 fn lwip_spends_little_on_dead_neighbours() -> Result<()> {
+    simulate("neighbours.c", &[])
+}
+
+#[test]
+fn the_help_for_foreign_networks_leaves_the_firmware_alone() -> Result<()> {
+    simulate("foreign.c", &["-DFULL_SEGMENTS", "-fsanitize=address"])
+}
+
+/// Runs a program of `tests/c` on this machine, with lwIP and `lwip_raw.c`.
+fn simulate(file: &str, flags: &[&str]) -> Result<()> {
     let archive = unpack()?;
     let lwip = SOURCES.join("lwip/src");
     let mut cc = Command::new("cc");
-    cc.args(["-DNO_SYS=1", "-Iinclude", "-o", "program", "port/lwip_raw.c"]).arg(source("neighbours.c"));
+    cc.args(["-DNO_SYS=1", "-Iinclude", "-o", "program", "port/lwip_raw.c"]).arg(source(file)).args(flags);
     cc.arg("-I").arg(lwip.join("include")).arg("-I").arg(source("board")).arg(lwip.join("netif/ethernet.c"));
     for folder in ["core", "core/ipv4"] {
         let files = fs::read_dir(lwip.join(folder))?.flatten().map(|file| file.path());
