@@ -7,7 +7,9 @@ impl Agent<'_> {
     /// An agent that leaves needs none, so this is then `true`.
     pub fn reaches_server(&self) -> bool {
         if let Some(gossip) = self.gossip() {
-            return (gossip.hears_server)(&self.pool, self.now);
+            // A server also stays alive while only other members reach it, because they relay our probes.
+            let is_cut_off = self.sync_problem() == Some(SyncProblem::NoServer) && self.known_server().is_some();
+            return !is_cut_off && (gossip.hears_server)(&self.pool, self.now);
         }
         let is_refused = matches!(
             self.problem.latest,
