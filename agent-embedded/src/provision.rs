@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | 0 | 4 | `lctr` |
 //! | 4 | 4 | CRC-32 (IEEE) of all that follows, little endian |
-//! | 8 | 1 | format version: 8, or an older one, see below |
+//! | 8 | 1 | format version: 9, or an older one, see below |
 //! | 9 | 1 | kind of content; 1: settings of a board. The meaning of a number never changes |
 //! | 10 | 2 | length of the body in bytes, little endian |
 //! | 12 | … | body: [`Settings`] in postcard's format, then `serf_only` |
@@ -16,13 +16,14 @@
 //! |   | … | name of the Wi-Fi network and its password, each after a byte with its length |
 //! |   | … | [`MoreSettings`]: two letters of the country, or zeros; the number of update keys, and 32 bytes for each |
 //! |   | 1 | `require_channel` of [`MoreSettings`] |
+//! |   | … | `second_wifi` of [`MoreSettings`], in the form of the first network |
 //! |   | … | [`NodeMeta`], if there is any |
 //! |   | … | what to register: [`Registration`](crate::registration::Registration)s, to the end |
 //!
-//! Pages of older format versions can still be read. Format 7 has no remote boards and no node metadata.
-//! Format 6 has no `require_channel`, format 5 no [`MoreSettings`],
+//! Pages of older format versions can still be read. Format 8 has no second Wi-Fi network, and format 7 no remote boards and
+//! no node metadata. Format 6 has no `require_channel`, format 5 no [`MoreSettings`],
 //! format 4 no Wi-Fi network, and format 3 no `low_bandwidth`. Format 2 ends before the ports, and format 1 before
-//! `serf_only`. Settings are written in the oldest of the formats 5 to 8 that can hold them, so that older firmware can
+//! `serf_only`. Settings are written in the oldest of the formats 5 to 9 that can hold them, so that older firmware can
 //! read them.
 //!
 //! Postcard's format does not describe itself, so fields are never moved. A new field needs a new format version. It
@@ -49,7 +50,7 @@ pub const MAX_IMAGE: usize = 1024;
 
 /// The newest format of settings that this code reads. Without the feature `channel`, it refuses settings that require the
 /// encrypted channel, because it would call in plain text.
-pub const FORMAT: u8 = if cfg!(any(test, feature = "channel")) { VERSION_REMOTE } else { VERSION_MORE };
+pub const FORMAT: u8 = if cfg!(any(test, feature = "channel")) { VERSION_SECOND_WIFI } else { VERSION_MORE };
 
 /// Returns the format of the settings in a page, or `None` if it has other content. Firmware reads them if its [`FORMAT`] is
 /// at least as high. The page may still be damaged.
@@ -58,7 +59,9 @@ pub fn format_of(page: &[u8]) -> Option<u8> {
 }
 
 /// Bytes of the longest name or password of a Wi-Fi network.
-const MAX_WIFI: u8 = 64;
+const MAX_WIFI: usize = 64;
+/// Bytes of the longest encoded [`Wifi`].
+const ENCODED_WIFI: usize = 2 * (1 + MAX_WIFI);
 
 const MAGIC: [u8; 4] = *b"lctr";
 /// The first version that says whether the pool is plain Serf's.
@@ -75,6 +78,8 @@ const VERSION_MORE: u8 = 6;
 const VERSION_CHANNEL: u8 = 7;
 /// The first version with remote boards and [`NodeMeta`].
 const VERSION_REMOTE: u8 = 8;
+/// The first version with a second Wi-Fi network.
+const VERSION_SECOND_WIFI: u8 = 9;
 const KIND_SETTINGS: u8 = 1;
 
 /// The settings in which boards differ. There is no `Debug`, because they contain secrets.
@@ -119,13 +124,29 @@ pub struct Settings<'a> {
     pub registrations: &'a [u8],
 }
 
-/// A Wi-Fi network. There is no `Debug`, because the password is secret.
+/// A Wi-Fi network. `Debug` leaves out its password.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Wifi<'a> {
     /// Its name (SSID); empty: none.
     pub name: &'a str,
     /// Its password; empty: the network is open.
     pub password: &'a str,
+}
+
+impl Wifi<'_> {
+    /// Writes the name and the password, each after its length, and returns the bytes written. `None`: one is too long.
+    fn encode(self, out: &mut [u8]) -> Option<usize> {
+        if self.name.len().max(self.password.len()) > MAX_WIFI {
+            return None;
+        }
+        Some(postcard::to_slice(&(self.name, self.password), out).ok()?.len())
+    }
+}
+
+impl core::fmt::Debug for Wifi<'_> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Wifi").field("name", &self.name).finish_non_exhaustive()
+    }
 }
 
 /// The ports on which a board listens, or the mark of a [remote](Ports::remote) board, which listens on none.
@@ -333,15 +354,12 @@ impl<'a> Settings<'a> {
         let body = postcard::to_slice(&(self, self.serf_only), &mut *rest).map_err(|_| Error::TooLong)?.len();
         let [a, b] = self.ports.gossip.to_le_bytes();
         let [c, d] = self.ports.dns.to_le_bytes();
-        let Wifi { name, password } = self.wifi;
-        // Postcard writes such short lengths as one byte too.
-        let [name_len, password_len] = [name, password].map(|text| u8::try_from(text.len()).unwrap_or(u8::MAX));
-        if name_len.max(password_len) > MAX_WIFI {
-            return Err(Error::TooLong);
-        }
+        let mut wifi = [0; ENCODED_WIFI];
+        let wifi_len = self.wifi.encode(&mut wifi).ok_or(Error::TooLong)?;
         let more = MoreSettings { require_channel: more.require_channel || self.is_remote(), ..*more };
         let mut extra = [0; more::MOST];
         let version = match more {
+            _ if more.second_wifi != Wifi::default() => VERSION_SECOND_WIFI,
             _ if self.is_remote() || self.node_meta() != NodeMeta::default() => VERSION_REMOTE,
             MoreSettings { require_channel: true, .. } => VERSION_CHANNEL,
             MoreSettings { country: None, update_keys: [], .. } => VERSION_WIFI,
@@ -349,14 +367,7 @@ impl<'a> Settings<'a> {
         };
         let extra = more.encode(version, &mut extra).ok_or(Error::TooLong)?;
         let mut end = body;
-        for bytes in [
-            &[a, b, c, d, self.low_bandwidth.into(), name_len][..],
-            name.as_bytes(),
-            &[password_len],
-            password.as_bytes(),
-            extra,
-            self.registrations,
-        ] {
+        for bytes in [&[a, b, c, d, self.low_bandwidth.into()][..], &wifi[..wifi_len], extra, self.registrations] {
             rest.get_mut(end..end + bytes.len()).ok_or(Error::TooLong)?.copy_from_slice(bytes);
             end += bytes.len();
         }
@@ -419,7 +430,8 @@ mod tests {
 
     fn image() -> ([u8; MAX_IMAGE], usize) {
         let mut page = [0xff; MAX_IMAGE];
-        let more = MoreSettings { country: Some(*b"DE"), update_keys: &[[1; 32]], require_channel: true };
+        let second_wifi = Wifi { name: "stable", password: "seven goats" };
+        let more = MoreSettings { country: Some(*b"DE"), update_keys: &[[1; 32]], require_channel: true, second_wifi };
         let len = sample().encode_with(&more, &mut page).unwrap();
         (page, len)
     }
@@ -537,6 +549,23 @@ mod tests {
         NodeMeta::encode(&pairs, &mut record).unwrap()[..2].copy_from_slice(&[7, 8]);
         let len = Settings { registrations: &record, ..settings }.encode(&mut written).unwrap();
         assert_eq!(written[..len], page[..]);
+    }
+
+    #[test]
+    fn format_9_stays() {
+        // Two Wi-Fi networks, node metadata, and something to register.
+        let page = b"lctrO\x3d\xfd\xd6\x09\x01\x3c\x00\x01a\x00\x03dc1\x00\x00\x00\x00\x00\x00\x85\x1c5\x00\x00\x04barn\x04hens\x00\x00\x00\x00\x06stable\x05goats\x02\x0b\x04room\x05attic\x07\x08";
+        let (settings, more) = (Settings::decode(page).ok().unwrap(), MoreSettings::decode(page).unwrap());
+        assert_eq!(settings.wifi, Wifi { name: "barn", password: "hens" });
+        assert_eq!(more.second_wifi, Wifi { name: "stable", password: "goats" });
+        assert!(settings.node_meta().eq([("room", "attic")]) && !format!("{more:?}").contains("goats"));
+        assert_eq!(NodeMeta::split(settings.registrations).1, [7, 8]);
+        let mut written = [0; MAX_IMAGE];
+        let len = settings.encode_with(&more, &mut written).unwrap();
+        assert_eq!(written[..len], page[..]);
+        // Without the second network, older firmware can read the settings.
+        settings.encode(&mut written).unwrap();
+        assert_eq!(format_of(&written), Some(8));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use super::{
     MoreSettings, Network, Ports, Settings, UPDATE_KEYS, VERSION_CHANNEL, VERSION_LOW_BANDWIDTH, VERSION_MORE,
-    VERSION_PORTS, VERSION_SERF_ONLY, VERSION_WIFI, Wifi,
+    VERSION_PORTS, VERSION_SECOND_WIFI, VERSION_SERF_ONLY, VERSION_WIFI, Wifi,
 };
 
 /// The bytes that have not been read yet. After an error, it yields zeros and empty texts, so one check at the end is enough.
@@ -41,11 +41,12 @@ pub(super) fn read(version: u8, body: &[u8]) -> Option<(Settings<'_>, MoreSettin
             settings.wifi = Wifi { name: rest.text(), password: rest.text() };
         }
         if version >= VERSION_MORE {
-            more = MoreSettings {
-                country: Some(rest.array()).filter(|letters| *letters != [0; 2]),
-                update_keys: rest.update_keys(),
-                require_channel: version >= VERSION_CHANNEL && rest.switch(),
-            };
+            more.country = Some(rest.array()).filter(|letters| *letters != [0; 2]);
+            more.update_keys = rest.update_keys();
+            more.require_channel = version >= VERSION_CHANNEL && rest.switch();
+        }
+        if version >= VERSION_SECOND_WIFI {
+            more.second_wifi = Wifi { name: rest.text(), password: rest.text() };
         }
         settings.registrations = core::mem::take(&mut rest.bytes);
     }
