@@ -128,6 +128,7 @@ pub mod update;
 mod usage;
 #[cfg(feature = "net")]
 pub mod wifi;
+pub mod wifi_choice;
 
 /// The README's examples are compiled too.
 #[cfg(all(doctest, feature = "net"))]

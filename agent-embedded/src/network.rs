@@ -26,6 +26,7 @@ static NETWORK: CriticalSectionMutex<RefCell<Network>> = CriticalSectionMutex::n
     outage: Outage::NONE,
     wifi_failure: None,
     wifi_name: None,
+    lacks_lease: false,
     reaches_server: false,
     wants_lease: false,
     search: SearchDomains::NONE,
@@ -37,6 +38,8 @@ pub(crate) struct Network {
     wifi_failure: Option<Cause>,
     /// The Wi-Fi network that the radio has joined, until the agent knows it.
     wifi_name: Option<&'static str>,
+    /// Whether there is a link, but no address.
+    pub(crate) lacks_lease: bool,
     /// Whether there is an agent, and it reaches a server.
     pub(crate) reaches_server: bool,
     /// Whether the DHCP server is to be asked.
@@ -47,6 +50,7 @@ pub(crate) struct Network {
 impl Network {
     /// Notes the state of the link and of the DHCP lease.
     pub(crate) fn note(&mut self, has_link: bool, has_address: bool) {
+        self.lacks_lease = has_link && !has_address;
         self.outage.note(millis(), self.missing(has_link, has_address));
     }
 
@@ -114,6 +118,6 @@ fn step(stack: Stack<'_>, link: &Link<'_>, cx: &mut Context<'_>) {
     }
 }
 
-fn millis() -> u32 {
+pub(crate) fn millis() -> u32 {
     now().saturating_since(agent_core::time::Instant::ZERO).as_millis() as u32
 }

@@ -1,14 +1,21 @@
-//! Keeps a radio on its Wi-Fi network.
+//! Keeps a radio on a Wi-Fi network.
 //!
 //! Drivers report a lost connection and a try that failed. [`stay_connected`] decides what follows: when to try again and with
-//! which power, and what to do if the radio does not answer at all.
+//! which power, and what to do if the radio does not answer at all. [`stay_connected_to`] also chooses between two networks.
 
 #![allow(async_fn_in_trait, reason = "the tasks of a board stay on one executor")]
 
 use embassy_futures::select::{Either3, select3};
 use embassy_time::{Duration, Timer, with_timeout};
 
-use crate::{fmt::log, network, outage::Cause, report::Reset};
+use crate::{
+    fmt::log,
+    network,
+    outage::Cause,
+    provision::Wifi,
+    report::Reset,
+    wifi_choice::{Choice, REFUSALS, Reach},
+};
 
 /// A radio's driver, as [`stay_connected`] uses it. The futures may be dropped before they end.
 pub trait Radio {
@@ -34,6 +41,12 @@ pub trait Radio {
     fn set_power(&mut self, dbm: i8) {
         let _ = dbm;
     }
+}
+
+/// A radio that can change its network, as [`stay_connected_to`] needs it.
+pub trait SetNetwork: Radio {
+    /// Sets the network for [`Radio::join`]. It is called before every try, while the radio is in no network.
+    fn set_network(&mut self, network: Wifi<'static>);
 }
 
 /// Why a radio did not join its network.
@@ -84,12 +97,8 @@ struct Times {
 const TIMES: Times =
     Times { join: Duration::from_secs(30), pause: Duration::from_secs(5), look: Duration::from_secs(10) };
 
-/// How often an access point must refuse the radio before another power is tried. An access point that is starting may
-/// refuse it once.
-const REFUSALS: u8 = 2;
-
 /// Joins the network, and joins it again whenever the connection is lost, or when `rejoin` returns. Run it in a task of
-/// its own.
+/// its own. It ignores a second network in the settings, so prefer [`stay_connected_to`].
 ///
 /// - `rejoin` returns when nothing arrives although the connection seems to exist: see
 ///   [`Liveness::needs_network_reset`](crate::Liveness::needs_network_reset). It may be dropped before it returns.
@@ -97,56 +106,94 @@ const REFUSALS: u8 = 2;
 ///
 /// Some radios need the whole board to restart: see [`Liveness::for_wifi`](crate::Liveness::for_wifi).
 pub async fn stay_connected<R: Radio>(radio: &mut R, rejoin: impl AsyncFnMut(), on_signal: impl FnMut(i32)) -> ! {
-    stay_with(TIMES, radio, rejoin, on_signal).await
+    stay_with(TIMES, radio, Choice::new(false), |_, _| None, rejoin, on_signal).await
 }
 
 /// The old name.
 pub use stay_connected as stay;
 
+/// Does what [`stay_connected`] does, with both networks of the settings: [`Settings::wifi`](crate::provision::Settings::wifi) and
+/// [`MoreSettings::second_wifi`](crate::provision::MoreSettings::second_wifi), which may be empty. It [chooses](crate::wifi_choice)
+/// the one that leads to a server.
+///
+/// The board reports that one in the node metadata [`WIFI_KEY`](agent_core::agent::WIFI_KEY). Commands only send a second network
+/// to a board that does so.
+pub async fn stay_connected_to<R: SetNetwork>(
+    radio: &mut R,
+    networks: [Wifi<'static>; 2],
+    rejoin: impl AsyncFnMut(),
+    on_signal: impl FnMut(i32),
+) -> ! {
+    let select = |radio: &mut R, index: usize| {
+        log!(info, "joining the Wi-Fi network {}", networks[index].name);
+        radio.set_network(networks[index]);
+        Some(networks[index].name)
+    };
+    stay_with(TIMES, radio, Choice::new(!networks[1].name.is_empty()), select, rejoin, on_signal).await
+}
+
+/// `select` prepares the radio for a [`Choice::index`], and returns the name that the board is to report.
 async fn stay_with<R: Radio>(
     times: Times,
     radio: &mut R,
+    mut choice: Choice,
+    mut select: impl FnMut(&mut R, usize) -> Option<&'static str>,
     mut rejoin: impl AsyncFnMut(),
     mut on_signal: impl FnMut(i32),
 ) -> ! {
     network::with(|network| network.on_wifi_failure(Cause::NoWifi));
-    let mut refusals = 0u8;
     loop {
+        let name = select(radio, choice.index());
         // Some boards have a poor antenna, and access points refuse them at high power. All others must keep the
         // preferred one, so only refusals in a row change it.
-        if let Some(power) = R::POWERS.get(usize::from(refusals / REFUSALS) % R::POWERS.len().max(1)) {
+        if let Some(power) = R::POWERS.get(usize::from(choice.refusals() / REFUSALS) % R::POWERS.len().max(1)) {
             radio.set_power(*power);
         }
         match with_timeout(times.join, radio.join()).await {
             Ok(Ok(())) => {
                 log!(info, "on the Wi-Fi network");
-                network::with(|network| network.on_wifi_joined(None));
-                refusals = 0;
-                loop {
-                    on_signal(with_timeout(times.join, radio.signal()).await.unwrap_or(0));
-                    match select3(radio.wait_for_loss(), rejoin(), Timer::after(times.look)).await {
-                        Either3::First(()) => log!(warn, "the Wi-Fi network is gone"),
-                        Either3::Second(()) => log!(warn, "nothing arrives: joining the Wi-Fi network again"),
-                        Either3::Third(()) => continue,
-                    }
-                    break;
-                }
+                network::with(|network| network.on_wifi_joined(name));
+                remain(&times, radio, &mut choice, &mut rejoin, &mut on_signal).await;
                 on_signal(0);
             }
             Ok(Err(why)) => {
                 log!(warn, "cannot join the Wi-Fi network: {}", why.as_str());
-                let cause = if why == JoinError::Refused { Cause::WrongPassword } else { Cause::NoWifi };
+                let cause = choice.on_failure(why == JoinError::Refused);
                 network::with(|network| network.on_wifi_failure(cause));
-                if why == JoinError::Refused {
-                    refusals = refusals.wrapping_add(1);
-                }
             }
-            Err(_) => log!(warn, "cannot join the Wi-Fi network: the radio does not answer"),
+            Err(_) => {
+                log!(warn, "cannot join the Wi-Fi network: the radio does not answer");
+                choice.on_failure(false);
+            }
         }
         // If it does not answer here either, the next try may still help.
         let _ = with_timeout(times.join, radio.leave()).await;
         Timer::after(times.pause).await;
     }
+}
+
+/// Returns when the radio has lost the network that it has joined, or is to leave it.
+async fn remain(
+    times: &Times,
+    radio: &mut impl Radio,
+    choice: &mut Choice,
+    rejoin: &mut impl AsyncFnMut(),
+    on_signal: &mut impl FnMut(i32),
+) {
+    while choice.stays(network::millis(), reach()) {
+        on_signal(with_timeout(times.join, radio.signal()).await.unwrap_or(0));
+        match select3(radio.wait_for_loss(), rejoin(), Timer::after(times.look)).await {
+            Either3::First(()) => log!(warn, "the Wi-Fi network is gone"),
+            Either3::Second(()) => log!(warn, "nothing arrives: joining the Wi-Fi network again"),
+            Either3::Third(()) => continue,
+        }
+        return;
+    }
+    log!(warn, "the Wi-Fi network leads to no server: trying the other one");
+}
+
+fn reach() -> Reach {
+    network::with(|network| Reach::new(!network.lacks_lease, network.reaches_server))
 }
 
 #[cfg(test)]
@@ -216,6 +263,16 @@ mod tests {
 
     /// The powers of all tries, which must come to an end.
     fn powers(tries: &[Try], rejoin: impl AsyncFnMut()) -> Vec<i8> {
+        run(Choice::new(false), tries, rejoin).0
+    }
+
+    /// The powers and the networks of all tries.
+    fn run(choice: Choice, tries: &[Try], rejoin: impl AsyncFnMut()) -> (Vec<i8>, Vec<usize>) {
+        let mut networks = Vec::new();
+        let note_network = |_: &mut Fake<'_>, index| {
+            networks.push(index);
+            None
+        };
         let noted = RefCell::default();
         let moment = Duration::from_millis(2);
         let times = Times { join: moment, pause: moment, look: moment };
@@ -226,9 +283,23 @@ mod tests {
             }
         };
         let run = with_timeout(Duration::from_secs(10), all);
-        block_on(select(stay_with(times, &mut radio, rejoin, |_| ()), run));
+        block_on(select(stay_with(times, &mut radio, choice, note_network, rejoin, |_| ()), run));
         assert_eq!(noted.borrow().len(), tries.len(), "it does not try again");
-        noted.into_inner()
+        networks.truncate(tries.len());
+        (noted.into_inner(), networks)
+    }
+
+    #[test]
+    fn a_lost_network_is_tried_once_more_before_the_other_one() {
+        let tries = [Joins, Fails(JoinError::NotFound), Joins, Hangs, Stays];
+        assert_eq!(run(Choice::new(true), &tries, pending).1, [0, 0, 1, 1, 0]);
+    }
+
+    #[test]
+    fn each_network_has_its_own_power() {
+        const OFF: Try = Fails(JoinError::NotFound);
+        const NO: Try = Fails(JoinError::Refused);
+        assert_eq!(run(Choice::new(true), &[NO, OFF, NO, OFF, NO, Stays], pending).0, [15, 15, 15, 15, 8, 15]);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use core::panic::PanicInfo;
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
     Board, Place, crash,
+    provision::Wifi,
     report::{BOARD, FIRMWARE},
     update::{self, Ota, OtaMemory, Product},
 };
@@ -108,11 +109,11 @@ async fn main(spawner: Spawner) {
         }
     };
     let (stack, runner) = thermometer::network(card, settings, &board);
-    let country = ota.more_settings().country;
-    let Ok(station) = Station::new(controller, settings.wifi, country) else {
+    let more = ota.more_settings();
+    let Ok(station) = Station::new(controller, settings.wifi, more.country) else {
         return defmt::error!("the settings have an invalid network name or password");
     };
-    spawner.spawn(join(station).expect("started once"));
+    spawner.spawn(join(station, [settings.wifi, more.second_wifi]).expect("started once"));
     spawner.spawn(network(runner).expect("started once"));
     let start = Start { settings, board, entropy: Some(secret), reset: ota.reset_cause(), store };
     let pin = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
@@ -129,8 +130,8 @@ async fn main(spawner: Spawner) {
 }
 
 #[embassy_executor::task]
-async fn join(mut station: Station) -> ! {
-    radio::stay_connected(&mut station).await
+async fn join(mut station: Station, networks: [Wifi<'static>; 2]) -> ! {
+    radio::stay_connected(&mut station, networks).await
 }
 
 #[embassy_executor::task]

@@ -10,6 +10,7 @@ use core::panic::PanicInfo;
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
     Board, Place, crash,
+    provision::Wifi,
     report::{BOARD, FIRMWARE},
     update::{self, Ota, OtaMemory, Product},
 };
@@ -123,7 +124,8 @@ async fn main(spawner: Spawner) {
     };
     let (stack, runner) = thermometer::network(card, settings, &board);
     spawner.spawn(network(runner).expect("started once"));
-    spawner.spawn(join(Station::new(control, stack, settings.wifi)).expect("started once"));
+    let networks = [settings.wifi, ota.more_settings().second_wifi];
+    spawner.spawn(join(Station::new(control, stack, settings.wifi), networks).expect("started once"));
     let entropy = Some(random());
     let start = Start { settings, board, entropy, reset, store };
     let pin = Input::new(chip.PIN_2, Pull::Up);
@@ -152,8 +154,8 @@ async fn network(mut runner: thermometer::Network<NetDriver<'static>>) -> ! {
 }
 
 #[embassy_executor::task]
-async fn join(mut station: Station) -> ! {
-    radio::stay_connected(&mut station).await
+async fn join(mut station: Station, networks: [Wifi<'static>; 2]) -> ! {
+    radio::stay_connected(&mut station, networks).await
 }
 
 #[embassy_executor::task]

@@ -2,7 +2,7 @@
 
 use agent_embedded::{
     provision::Wifi,
-    wifi::{self, Radio},
+    wifi::{self, Radio, SetNetwork},
 };
 use cyw43::{Control, JoinAuth, JoinError, JoinOptions};
 use embassy_time::{Duration, Timer, with_timeout};
@@ -26,6 +26,8 @@ pub struct Station {
     stack: Stack,
     network: Wifi<'static>,
     protection: JoinAuth,
+    /// The protection to try next in the other network.
+    other_protection: JoinAuth,
     is_lit: bool,
     /// The last reading of the signal.
     dbm: i32,
@@ -34,7 +36,15 @@ pub struct Station {
 impl Station {
     /// Prepares the radio to join `network`. `stack` knows whether there is a link.
     pub fn new(control: Control<'static>, stack: Stack, network: Wifi<'static>) -> Self {
-        Station { control, stack, network, protection: JoinAuth::Wpa2, is_lit: false, dbm: 0 }
+        Station {
+            control,
+            stack,
+            network,
+            protection: JoinAuth::Wpa2,
+            other_protection: JoinAuth::Wpa2,
+            is_lit: false,
+            dbm: 0,
+        }
     }
 
     /// Reads the signal if a packet arrives within [`LOOK`], and returns whether one has.
@@ -55,6 +65,15 @@ impl Station {
         if self.is_lit != is_lit {
             self.control.gpio_set(LED, is_lit).await;
             self.is_lit = is_lit;
+        }
+    }
+}
+
+impl SetNetwork for Station {
+    fn set_network(&mut self, network: Wifi<'static>) {
+        if network != self.network {
+            self.network = network;
+            core::mem::swap(&mut self.protection, &mut self.other_protection);
         }
     }
 }

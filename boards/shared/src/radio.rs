@@ -1,10 +1,10 @@
-//! Keeps a board on its Wi-Fi network.
+//! Keeps a board on one of its Wi-Fi networks.
 
 use core::{future::poll_fn, pin::pin};
 
 use agent_embedded::{
-    provision::Settings,
-    wifi::{self, Radio},
+    provision::{Settings, Wifi},
+    wifi::{self, SetNetwork},
 };
 use embassy_sync::{blocking_mutex::raw::CriticalSectionRawMutex, signal::Signal};
 
@@ -13,9 +13,9 @@ use crate::metered;
 /// Says that nothing arrives any more.
 pub(crate) static DEAF: Signal<CriticalSectionRawMutex, ()> = Signal::new();
 
-/// Joins the network, and joins it again whenever that may help.
-pub async fn stay_connected(radio: &mut impl Radio) -> ! {
-    wifi::stay_connected(radio, async || DEAF.wait().await, metered::heard_at).await
+/// Joins the network that leads to a server, and joins again whenever that may help.
+pub async fn stay_connected(radio: &mut impl SetNetwork, networks: [Wifi<'static>; 2]) -> ! {
+    wifi::stay_connected_to(radio, networks, async || DEAF.wait().await, metered::heard_at).await
 }
 
 static ARRIVED: Signal<CriticalSectionRawMutex, ()> = Signal::new();

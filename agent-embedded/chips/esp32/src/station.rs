@@ -5,7 +5,7 @@ use core::ffi::c_char;
 use agent_embedded::{
     provision::Wifi,
     update,
-    wifi::{JoinError, Radio},
+    wifi::{JoinError, Radio, SetNetwork},
 };
 use esp_radio::wifi::{
     AuthenticationMethod, Config, DisconnectReason, WifiController, WifiError,
@@ -20,7 +20,7 @@ unsafe extern "C" {
     fn esp_wifi_set_country_code(country: *const c_char, is_changed_by_access_point: bool) -> i32;
 }
 
-/// The radio, with the network that it joins. Pass it to [`stay_connected`](agent_embedded::wifi::stay_connected).
+/// The radio, with the network that it joins. Pass it to [`stay_connected_to`](agent_embedded::wifi::stay_connected_to).
 pub struct Station {
     controller: WifiController<'static>,
     network: StationConfig,
@@ -45,24 +45,22 @@ impl Station {
                 defmt::warn!("the radio does not know the country in the settings");
             }
         }
-        let Wifi { name, password } = network;
-        // The weakest protection that is accepted. Data goes through the air unencrypted only if the settings have no
-        // password.
-        let protection =
-            if password.is_empty() { AuthenticationMethod::None } else { AuthenticationMethod::Wpa2Personal };
-        let station = StationConfig::default().with_ssid(name).with_password(password.into());
-        // Of several access points with this name, the strongest one is joined.
-        let station = station.with_auth_method(protection).with_scan_method(ScanMethod::AllChannels);
+        let station = station_config(network);
         controller.set_config(&Config::Station(station.clone()))?;
         Ok(Station { controller, network: station, is_joining: false })
     }
 
     /// Stops the radio and starts it again. Its library has no call for this, but does it after an invalid configuration.
-    ///
-    /// If it does not start, the board restarts. esp-radio 0.18 panics at any further call then, which would count as a crash.
     fn restart(&mut self) {
         let invalid = StationConfig::default().with_beacon_timeout(0);
         let _ = self.controller.set_config(&Config::Station(invalid));
+        self.start();
+    }
+
+    /// Starts the radio, which a refused configuration has stopped.
+    ///
+    /// If it does not start, the board restarts. esp-radio 0.18 panics at any further call then, which would count as a crash.
+    fn start(&mut self) {
         if self.controller.set_config(&Config::Station(self.network.clone())).is_err() {
             defmt::error!("the radio does not start again: restarting the board");
             update::restart::<Esp32>();
@@ -120,4 +118,25 @@ impl Radio for Station {
             defmt::warn!("the radio keeps its power");
         }
     }
+}
+
+impl SetNetwork for Station {
+    fn set_network(&mut self, network: Wifi<'static>) {
+        let station = station_config(network);
+        if station == self.network {
+            return;
+        }
+        self.network = station;
+        if self.controller.set_config(&Config::Station(self.network.clone())).is_err() {
+            self.start();
+        }
+    }
+}
+
+fn station_config(Wifi { name, password }: Wifi<'_>) -> StationConfig {
+    // The weakest protection that is accepted. Data goes through the air unencrypted only if the settings have no password.
+    let protection = if password.is_empty() { AuthenticationMethod::None } else { AuthenticationMethod::Wpa2Personal };
+    let station = StationConfig::default().with_ssid(name).with_password(password.into());
+    // Of several access points with this name, the strongest one is joined.
+    station.with_auth_method(protection).with_scan_method(ScanMethod::AllChannels)
 }

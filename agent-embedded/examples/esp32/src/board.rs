@@ -1,6 +1,11 @@
 //! The hardware: an ESP32-C3 or ESP32-C6 with at least 4 MB of flash, on Wi-Fi.
 
-use agent_embedded::{Guard, Handle, Paced, SOCKETS, crash, provision::Settings, report::Reset, update::Panic};
+use agent_embedded::{
+    Guard, Handle, Paced, SOCKETS, crash,
+    provision::{MoreSettings, Settings, Wifi},
+    report::Reset,
+    update::Panic,
+};
 use agent_esp32::Station;
 pub use agent_esp32::{Esp32 as Chip, Flash, STATE};
 use embassy_executor::Spawner;
@@ -68,19 +73,19 @@ pub fn random<const N: usize>() -> [u8; N] {
 }
 
 impl Network {
-    /// Joins the Wi-Fi network of the settings, and waits for an address.
+    /// Joins a Wi-Fi network of the settings, and waits for an address.
     pub async fn connect(
         self,
         spawner: Spawner,
-        settings: &Settings<'_>,
-        country: Option<[u8; 2]>,
+        settings: &Settings<'static>,
+        more: MoreSettings<'static>,
     ) -> (Stack<'static>, Card) {
         // Add one for each socket of your own.
         static RESOURCES: StaticCell<StackResources<{ SOCKETS + 4 }>> = StaticCell::new();
         agent_esp32::reset_radio();
         let (radio, interfaces) = wifi::new(self.0, Default::default()).expect("the radio starts");
-        let station = Station::new(radio, settings.wifi, country).expect("the settings have a Wi-Fi network");
-        spawner.spawn(join(station).expect("started once"));
+        let station = Station::new(radio, settings.wifi, more.country).expect("the settings have a Wi-Fi network");
+        spawner.spawn(join(station, [settings.wifi, more.second_wifi]).expect("started once"));
         let mac = interfaces.station.mac_address();
         let (resources, seed) = (RESOURCES.init_with(StackResources::new), u64::from_le_bytes(random()));
         let (stack, runner) =
@@ -91,10 +96,10 @@ impl Network {
     }
 }
 
-/// Joins the strongest access point, logs why that fails, and joins again whenever the connection is lost or nothing arrives.
+/// Joins the network that leads to a server, logs why that fails, and joins again whenever the connection is lost or nothing arrives.
 #[embassy_executor::task]
-async fn join(mut station: Station) -> ! {
-    agent_embedded::wifi::stay_connected(&mut station, async || REJOIN.wait().await, |_dbm| ()).await
+async fn join(mut station: Station, networks: [Wifi<'static>; 2]) -> ! {
+    agent_embedded::wifi::stay_connected_to(&mut station, networks, async || REJOIN.wait().await, |_dbm| ()).await
 }
 
 #[embassy_executor::task]

@@ -51,7 +51,7 @@ async fn main(spawner: Spawner) {
         }
     };
     // A release on trial that finds no network is rolled back. Any other restarts after a while, in case the radio hangs.
-    let connect = network.connect(spawner, settings, ota.more_settings().country);
+    let connect = network.connect(spawner, settings, ota.more_settings());
     let (stack, card) = ota.supervise(guard.wait_for_wifi(ota.reset_cause(), connect)).await;
 
     // Counters, and gossip keys that the cluster has changed: without them, the board might not join again after a restart.
