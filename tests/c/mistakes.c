@@ -416,6 +416,13 @@ static void no_network(void) {
     EXPECT(LICTOR_INVALID, "NULL", lictor_settings_network(NULL, sizeof blank, &network));
     EXPECT(LICTOR_INVALID, "blank", lictor_settings_network(blank, sizeof blank, &network));
     CHECK(!network.wifi[0]);
+    EXPECT(LICTOR_INVALID, "blank", lictor_settings_second_wifi(blank, sizeof blank, &network));
+    EXPECT(LICTOR_INVALID, "NULL", lictor_wifi_choose(LICTOR_OK, NULL));
+
+    char name[LICTOR_HOST_NAME_SIZE];
+    EXPECT(LICTOR_INVALID, "NULL", lictor_host_name(NULL, name));
+    WORKS(lictor_host_name(&(lictor_config){.name = "door 1"}, name));
+    CHECK(!strcmp(name, "door-1"));
 }
 
 /* Nothing listens on these ports of its own address. */

@@ -158,6 +158,17 @@ int lictor_settings_network(const void *settings, size_t size, lictor_network *n
  * lost or not in reach. Pass its name only if the firmware uses both networks of its settings, and otherwise NULL. */
 int lictor_wifi(int result, const char *name);
 
+/* Like lictor_settings_network, with the second Wi-Fi network in place of the first. Its name is empty if there is none. */
+int lictor_settings_second_wifi(const void *settings, size_t size, lictor_network *network);
+/* For firmware that uses both networks, instead of lictor_wifi. Begin with the first, and call this from one task: with
+ * LICTOR_REFUSED or LICTOR_UNKNOWN after a failed attempt to join, LICTOR_OK every few seconds in a network, and LICTOR_AGAIN
+ * once that is lost. Returns the index of the network to be in: leave one that leads to no server when it changes. */
+int lictor_wifi_choose(int result, const lictor_network networks[2]);
+
+/* Writes the name to send with DHCP: that of the device, in letters, digits and dashes. It needs no agent. */
+#define LICTOR_HOST_NAME_SIZE 33
+int lictor_host_name(const lictor_config *config, char name[LICTOR_HOST_NAME_SIZE]);
+
 #ifdef __cplusplus
 }
 #endif

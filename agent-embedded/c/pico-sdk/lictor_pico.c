@@ -14,6 +14,9 @@ enum { RETRY_MS = 5000 };
 /* How long one poll goes on with frames that wait, so that it also returns during a flood. */
 enum { BACKLOG_MS = 50 };
 
+/* The host name that the Wi-Fi chip's driver sets, unless the project defines CYW43_HOST_NAME. */
+#define DEFAULT_HOST_NAME "PicoW"
+
 static enum { UNUSED, WAITING, RUNNING, ENDED } phase;
 static bool is_polling;
 static lictor_config config;
@@ -44,6 +47,23 @@ static void set_address(const lictor_network *network) {
 #endif
 }
 
+/* DHCP sends nothing until there is a link, which a driver only notices in a poll. */
+static int set_host_name(void) {
+#if LWIP_NETIF_HOSTNAME
+    static char name[LICTOR_HOST_NAME_SIZE];
+    const char *own = netif_get_hostname(netif_default);
+    if (own && strcmp(own, DEFAULT_HOST_NAME) != 0) return LICTOR_OK;
+    netif_set_hostname(netif_default, name);
+    return lictor_host_name(&config, name);
+#else
+    return LICTOR_OK;
+#endif
+}
+
+int lictor_pico_second_wifi(lictor_network *network) {
+    return lictor_settings_second_wifi(config.settings, config.settings_size, network);
+}
+
 static int prepare(void) {
     const uint8_t reset = lictor_pico_reset_reason();
     if (!config.reset) config.reset = reset;
@@ -60,6 +80,8 @@ static int prepare(void) {
     if (result != LICTOR_OK) return result;
     if (!netif_default) return lictor_pico_fail(LICTOR_SYSTEM, "the driver of the network has set no default interface");
     if (network.is_static) set_address(&network);
+    result = set_host_name();
+    if (result != LICTOR_OK) return result;
 
     const size_t entries = (size_t)config.services + config.checks;
     memory_size = LICTOR_MEMORY(LICTOR_PICO_MEMBERS) + entries * LICTOR_ENTRY_MEMORY;
@@ -67,10 +89,10 @@ static int prepare(void) {
     return memory ? LICTOR_OK : lictor_pico_fail(LICTOR_FULL, "the heap has no room for the agent");
 }
 
-/* Returns LICTOR_AGAIN while the link, an address or a socket is missing. */
+/* Returns LICTOR_AGAIN while an address or a socket is missing. lictor_start counts that time as an outage, also without a link. */
 static int start_agent(void) {
     static absolute_time_t next_attempt;
-    if (!netif_default || !netif_is_link_up(netif_default) || !time_reached(next_attempt)) return LICTOR_AGAIN;
+    if (!netif_default || !time_reached(next_attempt)) return LICTOR_AGAIN;
     const int result = lictor_start(&config, memory, memory_size);
     if (result != LICTOR_SYSTEM) return result;
     next_attempt = make_timeout_time_ms(RETRY_MS);

@@ -25,6 +25,9 @@ void lictor_pico_use_led(void);
 /* Switches the LED if that is due. */
 void lictor_pico_blink(void);
 
+/* lictor_pico.c */
+int lictor_pico_second_wifi(lictor_network *network);
+
 /* logging.c */
 void lictor_pico_keep_log(void);
 /* Logs an error, and returns `result`. */

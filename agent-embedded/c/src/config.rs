@@ -17,7 +17,7 @@ use crate::{
     error::{Error, Result},
     logging,
     names::HOST,
-    network,
+    network::{self, Which},
     shared::Callback,
     store::SaveFn,
 };
@@ -69,6 +69,7 @@ pub struct Plan<'a> {
     /// It counts the library's own check too.
     pub checks: usize,
     has_update_keys: bool,
+    has_second_wifi: bool,
 }
 
 impl Config {
@@ -129,6 +130,7 @@ impl Config {
         }
         Ok(Plan {
             has_update_keys: !more.update_keys.is_empty(),
+            has_second_wifi: !more.second_wifi.name.is_empty(),
             settings,
             require_channel,
             bind: address(text(self.address, "address")?)?,
@@ -149,8 +151,11 @@ impl Plan<'_> {
     pub fn warn(&self) {
         arguments::warn_unless_dns_label(self.settings.node_name);
         let has_network = self.settings.network != Network::Dhcp || !self.settings.wifi.name.is_empty();
-        if has_network && !network::was_read() {
+        if has_network && !network::was_read(Which::First) {
             logging::warn(&["the static address and Wi-Fi network in the settings have no effect in this firmware"]);
+        }
+        if self.has_second_wifi && !network::was_read(Which::Second) {
+            logging::warn(&["the second Wi-Fi network has no effect in this firmware"]);
         }
         // An update key is no mistake, because new boards get that of their cluster by default.
         if self.has_update_keys {

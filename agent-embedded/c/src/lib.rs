@@ -27,6 +27,7 @@ mod start;
 mod store;
 mod stream;
 mod watches;
+mod wifi;
 
 use core::{
     ffi::{c_char, c_int, c_uint, c_void},

@@ -86,7 +86,7 @@ impl Network {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn lictor_wifi(result: c_int, name: *const c_char) -> c_int {
+pub unsafe extern "C" fn lictor_wifi(result: c_int, name: *const c_char) -> c_int {
     // SAFETY: the header's contract.
     let name = unsafe { arguments::text(name, "the name of the Wi-Fi network") };
     code(name.map(|name| {

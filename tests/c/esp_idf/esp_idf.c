@@ -1,6 +1,7 @@
 /* The board behind esp_idf.h. Its current directory has the files `flash`, `ram` and `nvs-KEY`, and `nvs-is-full` if NVS is to
  * fail. The environment has the address that DHCP gives in LEASE, the firmware's version in VERSION, and the reason of the
- * reset in RESET. The Wi-Fi network is "home" with the password "twelve hens". The first attempt to join it fails. */
+ * reset in RESET. Each Wi-Fi network in reach is a file `wifi-NAME` with its password, and gives no address if there is a file
+ * `no-dhcp-NAME`. The first attempt to join fails. */
 #define _DEFAULT_SOURCE
 #include "esp_idf.h"
 
@@ -12,7 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { FLASH_SIZE = 4 << 20, TABLE = 0x8000, NO_ACCESS_POINT = 201, WRONG_PASSWORD = 15 };
+enum { FLASH_SIZE = 4 << 20, TABLE = 0x8000 };
 
 void app_main(void);
 extern char __start_noinit[], __stop_noinit[];
@@ -164,6 +165,7 @@ static struct interface {
     atomic_bool is_up;
     esp_netif_ip_info_t info;
     wifi_config_t wifi;
+    char host_name[33];
     esp_event_handler_t handler;
 } station;
 
@@ -175,6 +177,11 @@ int esp_netif_get_flags(esp_netif_t *interface) { return 0; }
 bool esp_netif_is_netif_up(esp_netif_t *interface) { return interface->is_up; }
 esp_err_t esp_netif_dhcpc_stop(esp_netif_t *interface) { return interface->is_static = true, ESP_OK; }
 esp_err_t esp_netif_get_ip_info(esp_netif_t *interface, esp_netif_ip_info_t *info) { return *info = interface->info, ESP_OK; }
+
+esp_err_t esp_netif_set_hostname(esp_netif_t *interface, const char *name) {
+    snprintf(interface->host_name, sizeof interface->host_name, "%s", name);
+    return ESP_OK;
+}
 
 static void show(const char *what, esp_ip4_addr_t ip) { printf("%s %s\n", what, inet_ntoa((struct in_addr){ip.addr})); }
 
@@ -197,7 +204,6 @@ esp_err_t esp_wifi_set_storage(int storage) { return ESP_OK; }
 esp_err_t esp_wifi_set_mode(int mode) { return ESP_OK; }
 esp_err_t esp_wifi_set_ps(int mode) { return ESP_OK; }
 esp_err_t esp_wifi_set_config(int interface, wifi_config_t *config) { return station.wifi = *config, ESP_OK; }
-esp_err_t esp_wifi_start(void) { return station.handler(NULL, WIFI_EVENT, WIFI_EVENT_STA_START, NULL), ESP_OK; }
 
 esp_err_t esp_wifi_set_country_code(const char *country, bool follows) {
     if (!strcmp(country, "UK")) return ESP_ERR_INVALID_ARG;
@@ -210,17 +216,43 @@ esp_err_t esp_event_handler_register(esp_event_base_t base, int32_t event, esp_e
     return ESP_OK;
 }
 
+/* Returns why the station cannot be in its network, or 0. */
+static int obstacle(void) {
+    char path[64], password[65] = "";
+    snprintf(path, sizeof path, "wifi-%.32s", station.wifi.sta.ssid);
+    if (!read_file(path, password, sizeof password - 1)) return WIFI_REASON_NO_AP_FOUND;
+    return strncmp(password, (const char *)station.wifi.sta.password, 64) ? WIFI_REASON_4WAY_HANDSHAKE_TIMEOUT : 0;
+}
+
+static void disconnect(int reason) {
+    wifi_event_sta_disconnected_t why = {.reason = reason};
+    station.is_up = false;
+    station.handler(NULL, WIFI_EVENT, WIFI_EVENT_STA_DISCONNECTED, &why);
+}
+
+static void watch_beacons(void *arg) {
+    for (;; vTaskDelay(100)) {
+        if (station.is_up && obstacle()) disconnect(WIFI_REASON_BEACON_TIMEOUT);
+    }
+}
+
+esp_err_t esp_wifi_start(void) {
+    station.handler(NULL, WIFI_EVENT, WIFI_EVENT_STA_START, NULL);
+    return xTaskCreate(watch_beacons, "wifi", 0, NULL, 0, NULL) == pdPASS ? ESP_OK : ESP_FAIL;
+}
+
+esp_err_t esp_wifi_disconnect(void) { return disconnect(WIFI_REASON_ASSOC_LEAVE), ESP_OK; }
+
 esp_err_t esp_wifi_connect(void) {
     static int attempts;
-    const bool is_found = attempts++ > 0 && !strcmp((const char *)station.wifi.sta.ssid, "home");
-    if (is_found && !strcmp((const char *)station.wifi.sta.password, "twelve hens")) {
-        if (!station.is_static) station.info.ip.addr = inet_addr(getenv("LEASE"));
-        station.is_up = true;
-        station.handler(NULL, WIFI_EVENT, WIFI_EVENT_STA_CONNECTED, NULL);
-    } else {
-        wifi_event_sta_disconnected_t why = {.reason = is_found ? WRONG_PASSWORD : NO_ACCESS_POINT};
-        station.handler(NULL, WIFI_EVENT, WIFI_EVENT_STA_DISCONNECTED, &why);
-    }
+    const int reason = attempts++ > 0 ? obstacle() : WIFI_REASON_NO_AP_FOUND;
+    printf("joining %.32s as %s: %d\n", station.wifi.sta.ssid, station.host_name, reason);
+    if (reason) return disconnect(reason), ESP_OK;
+    char path[64];
+    snprintf(path, sizeof path, "no-dhcp-%.32s", station.wifi.sta.ssid);
+    if (!station.is_static) station.info.ip.addr = access(path, F_OK) == 0 ? 0 : inet_addr(getenv("LEASE"));
+    station.is_up = true;
+    station.handler(NULL, WIFI_EVENT, WIFI_EVENT_STA_CONNECTED, NULL);
     return ESP_OK;
 }
 

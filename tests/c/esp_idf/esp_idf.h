@@ -92,6 +92,7 @@ esp_netif_t *esp_netif_create_default_wifi_sta(void);
 esp_netif_t *esp_netif_get_default_netif(void);
 int esp_netif_get_flags(esp_netif_t *interface);
 bool esp_netif_is_netif_up(esp_netif_t *interface);
+esp_err_t esp_netif_set_hostname(esp_netif_t *interface, const char *name);
 esp_err_t esp_netif_dhcpc_stop(esp_netif_t *interface);
 esp_err_t esp_netif_get_ip_info(esp_netif_t *interface, esp_netif_ip_info_t *info);
 esp_err_t esp_netif_set_ip_info(esp_netif_t *interface, const esp_netif_ip_info_t *info);
@@ -101,6 +102,18 @@ typedef const char *esp_event_base_t;
 typedef void (*esp_event_handler_t)(void *arg, esp_event_base_t base, int32_t event, void *data);
 #define WIFI_EVENT "wifi"
 enum { ESP_EVENT_ANY_ID = -1, WIFI_EVENT_STA_START, WIFI_EVENT_STA_CONNECTED, WIFI_EVENT_STA_DISCONNECTED };
+enum {
+    WIFI_REASON_UNSPECIFIED = 1,
+    WIFI_REASON_AUTH_EXPIRE,
+    WIFI_REASON_ASSOC_LEAVE = 8,
+    WIFI_REASON_4WAY_HANDSHAKE_TIMEOUT = 15,
+    WIFI_REASON_BEACON_TIMEOUT = 200,
+    WIFI_REASON_NO_AP_FOUND,
+    WIFI_REASON_AUTH_FAIL,
+    WIFI_REASON_ASSOC_FAIL,
+    WIFI_REASON_HANDSHAKE_TIMEOUT,
+    WIFI_REASON_CONNECTION_FAIL,
+};
 enum { WIFI_AUTH_OPEN, WIFI_AUTH_WPA2_PSK, WIFI_ALL_CHANNEL_SCAN, WIFI_STORAGE_RAM, WIFI_MODE_STA, WIFI_IF_STA, WIFI_PS_NONE };
 typedef struct { uint8_t reason; } wifi_event_sta_disconnected_t;
 typedef struct { struct { uint8_t ssid[32], password[64]; struct { int authmode; } threshold; int scan_method; } sta; } wifi_config_t;
@@ -116,4 +129,5 @@ esp_err_t esp_wifi_set_country_code(const char *country, bool follows_access_poi
 esp_err_t esp_wifi_set_config(int interface, wifi_config_t *config);
 esp_err_t esp_wifi_start(void);
 esp_err_t esp_wifi_connect(void);
+esp_err_t esp_wifi_disconnect(void);
 #endif

@@ -9,11 +9,12 @@ use std::{
     sync::LazyLock,
 };
 
+use agent_core::agent::{OUTAGE_KEY, WIFI_KEY};
 use agent_embedded::provision::Ports;
 use agent_tests::{
     Result,
     c_device::{NAME, TIMEOUT, source},
-    cli::output,
+    cli::{has, output},
     cluster::Cluster,
     process::Process,
     sdk::{self, ARCHIVE, Partition, Project, Thermo, WIFI_PASSWORD},
@@ -28,6 +29,7 @@ const HEADERS: &str = "driver/gpio esp_app_desc esp_attr esp_err esp_event esp_l
 const FLASH_MEGABYTES: u8 = 4;
 /// Where boards have their settings that were flashed with the table of 0.3.0.
 const SETTINGS: Partition = Partition::data("lictor", 0x19_0000);
+const NEXT_PASSWORD: &str = "seven goats";
 /// Values of `esp_reset_reason_t` in the stand-ins.
 const SOFTWARE: &str = "3";
 const PANIC: &str = "4";
@@ -39,6 +41,7 @@ static PROJECT: LazyLock<Project> = LazyLock::new(|| build().expect("the project
 /// Returns `sdkconfig.h` with the defaults of the component, and the page's own values.
 fn sdkconfig(kconfig: &str, own: &str) -> Result<String> {
     let mut header = "#define CONFIG_IDF_TARGET \"esp32c3\"\n".to_owned();
+    header += "#define CONFIG_LWIP_LOCAL_HOSTNAME \"espressif\"\n";
     for option in kconfig.split("    config ").skip(1) {
         let name = format!("CONFIG_{}", option.lines().next().unwrap_or_default());
         let given = own.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix('='));
@@ -95,10 +98,11 @@ fn parse_partition(line: &'static str) -> Result<Partition> {
     Ok(Partition { name, kind, offset: number(offset)?, size: number(size)?, flags: 0 })
 }
 
-/// Returns the directory of a board on which `idf.py flash` has written these partitions.
+/// Returns the directory of a board on which `idf.py flash` has written these partitions. The network `home` is in reach.
 fn flashed(partitions: &[Partition]) -> Result<TempDir> {
     let board = tempfile::tempdir()?;
     fs::write(board.path().join("flash"), sdk::esp32_flash(FLASH_MEGABYTES, partitions))?;
+    fs::write(board.path().join("wifi-home"), WIFI_PASSWORD)?;
     Ok(board)
 }
 
@@ -107,7 +111,8 @@ fn provisioned(cluster: &Cluster, settings: &Value) -> Result<TempDir> {
     fs::write(cluster.path("kitchen.json"), settings.to_string())?;
     fs::write(cluster.path("password"), WIFI_PASSWORD)?;
     let flags = "-cluster=cluster -wifi-password-file=password -watch-key=thermo/limit -out=page";
-    cluster.run(&format!("device provision {flags} kitchen.json"))?;
+    fs::write(cluster.path("second"), if settings["second_wifi"].is_null() { "" } else { NEXT_PASSWORD })?;
+    cluster.run(&format!("device provision {flags} -second-wifi-password-file=second kitchen.json"))?;
     let folder = flashed(&partitions()?)?;
     let mut flash = cluster.command("device flash -chip=esp32c3 -partition=lictor -settings=page -port=/dev/null");
     sdk::use_flash_tools(&mut flash, folder.path())?;
@@ -144,6 +149,7 @@ fn joins_and_obeys(flags: &[&str]) -> Result<()> {
         "INFO thermo: the limit is 20\n",
         "-- reset --",
     ])?;
+    board.wait_for_log(&format!("joining home as {NAME}: 201"), TIMEOUT)?;
     board.wait_for_log("lictor: the update keys in the settings are unused", TIMEOUT)?;
     wait::check(!board.log().contains("no effect") && !board.log().contains(WIFI_PASSWORD), || board.log())
 }
@@ -195,6 +201,59 @@ fn a_board_joins_after_a_refused_country_and_a_port_in_use() -> Result<()> {
     drop(occupant);
     thermo.has_started("1 power-on")?;
     thermo.has_logged(&["WARN lictor-wifi: ESP-IDF refuses the country UK"])
+}
+
+/// Returns the directory of a board that knows the networks `home` and `next`.
+fn with_two_networks(cluster: &Cluster) -> Result<TempDir> {
+    provisioned(cluster, &json!({ "name": NAME, "wifi": "home", "second_wifi": "next" }))
+}
+
+fn reports_cause(thermo: &Thermo<'_>, cause: &str) -> Result<()> {
+    wait::until(cause, TIMEOUT, || has(&thermo.node().meta(OUTAGE_KEY)?, cause))
+}
+
+#[test]
+fn a_board_follows_a_new_router() -> Result<()> {
+    let cluster = Cluster::secure().start()?;
+    let thermo = Thermo::on_next_host(&cluster);
+    let folder = with_two_networks(&cluster)?;
+    let board = start(folder.path(), thermo.address, &[])?;
+    thermo.node().wait_for_meta(&[(WIFI_KEY, "home")])?;
+    fs::write(folder.path().join("wifi-next"), NEXT_PASSWORD)?;
+    fs::remove_file(folder.path().join("wifi-home"))?;
+    thermo.node().wait_for_meta(&[(WIFI_KEY, "next")])?;
+    wait::check(!board.log().contains("no effect") && !board.log().contains(NEXT_PASSWORD), || board.log())
+}
+
+#[test]
+#[ignore = "it waits for two minutes"]
+fn a_board_leaves_a_network_without_dhcp_and_says_why_it_was_away() -> Result<()> {
+    let cluster = Cluster::secure().start()?;
+    let thermo = Thermo::on_next_host(&cluster);
+    let folder = with_two_networks(&cluster)?;
+    let next = folder.path().join("wifi-next");
+    fs::write(folder.path().join("no-dhcp-home"), "")?;
+    let board = start(folder.path(), thermo.address, &[])?;
+    let fails_often = |reason: &str, times: usize| {
+        let count = || board.log().matches(&format!("joining next as {NAME}: {reason}")).count();
+        let least = count() + times;
+        wait::until("attempts to join", TIMEOUT, || wait::check(count() >= least, || board.log()))
+    };
+    board.wait_for_log(&format!("joining home as {NAME}: 0"), TIMEOUT)?;
+    fs::write(&next, NEXT_PASSWORD)?;
+    thermo.node().within(2 * TIMEOUT).wait_for_meta(&[(WIFI_KEY, "next")])?;
+    reports_cause(&thermo, "no-lease")?;
+
+    fs::remove_file(folder.path().join("wifi-home"))?;
+    fs::write(&next, "another goat")?;
+    fails_often("15", 6)?;
+    fs::write(&next, NEXT_PASSWORD)?;
+    reports_cause(&thermo, "wifi-password")?;
+
+    fs::remove_file(&next)?;
+    fails_often("201", 3)?;
+    fs::write(&next, NEXT_PASSWORD)?;
+    reports_cause(&thermo, "no-wifi")
 }
 
 #[test]

@@ -50,7 +50,7 @@ static esp_err_t start_network(void) {
         lictor_network network = {0};
         if (config.settings && lictor_settings_network(config.settings, config.settings_size, &network) != LICTOR_OK)
             return ESP_ERR_INVALID_STATE;
-        if (network.wifi[0]) return lictor_esp_join(&network);
+        if (network.wifi[0]) return lictor_esp_join(&config, &network);
         ESP_LOGW(TAG, "the settings have no Wi-Fi network: waiting until the project brings up a network");
     }
 #endif

@@ -29,5 +29,5 @@ uint8_t lictor_esp_reset_reason(void);
 void lictor_esp_restart(void *arg);
 
 /* wifi.c */
-esp_err_t lictor_esp_join(const lictor_network *network);
+esp_err_t lictor_esp_join(const lictor_config *config, const lictor_network *network);
 #endif
