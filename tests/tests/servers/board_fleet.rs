@@ -77,6 +77,21 @@ impl Fleet {
         self.boards.iter().map(|board| board.settings().wifi.name).collect()
     }
 
+    /// Returns both networks in the flash of a board, with their passwords.
+    fn both_networks(&self, index: usize) -> Result<String> {
+        let board = &self.boards[index];
+        let (first, second) = (board.settings().wifi, MoreSettings::decode(&board.image)?.second_wifi);
+        Ok(format!("{}/{} {}/{}", first.name, first.password, second.name, second.password))
+    }
+
+    /// Restarts a board with firmware that uses two networks. `format` is that of its other slot.
+    fn join(&mut self, index: usize, wifi: &'static str, format: u8) -> Result<()> {
+        let board = &mut self.boards[index];
+        board.wifi = Some(wifi);
+        board.set_format(format);
+        board.power_on(&self.cluster)
+    }
+
     fn write_firmware(&self, version: &str) -> Result<()> {
         let mark = format!("lictor product: {:\0<20}", "pico-w");
         write_bytes_as_firmware(&self.cluster.path("firmware"), format!("{mark}{version}").as_bytes())
@@ -133,6 +148,75 @@ fn all_boards_get_a_new_password_at_once_and_one_failure_strands_no_other() -> R
     fleet.run("device set -all -wifi-password-file=password", false, &parts)?;
     let passwords = fleet.boards.iter().map(|board| board.settings().wifi.password);
     assert_eq!(Vec::from_iter(passwords), ["thirteen geese", "twelve hens", "thirteen geese", ""]);
+    Ok(())
+}
+
+const ADD_SHED: &str = "device set -all -second-wifi=shed -second-wifi-password-file=password";
+
+#[test]
+fn boards_get_the_next_network_if_they_can_use_it_and_lose_the_old_one_once() -> Result<()> {
+    let mut fleet = Fleet::start()?;
+    fleet.join(0, "barn", 9)?;
+    fleet.join(1, "barn", 8)?;
+    fleet.boards[2].set_format(9);
+    fleet.boards[2].power_on(&fleet.cluster)?;
+    let parts = [
+        "b4 has no Wi-Fi network",
+        "Sign firmware of Lictor 0.5",
+        "b3 cannot take the new settings: its firmware would not",
+    ];
+    fleet.run(ADD_SHED, false, &parts)?;
+    assert_eq!(Vec::from_iter(fleet.boards.iter().map(|board| board.tried.len())), [1, 0, 0, 0]);
+    assert_eq!(fleet.both_networks(0)?, "barn/twelve hens shed/thirteen geese");
+    fleet.join(1, "barn", 9)?;
+    fleet.join(2, "barn", 9)?;
+    fleet.run(ADD_SHED, true, &["2 of 2"])?;
+
+    fleet.join(0, "shed", 9)?;
+    fleet.join(2, "\x1b[2Jshed", 9)?;
+    let listed = fleet.cluster.run("device list")?;
+    assert!(listed.contains("Wi-Fi") && listed.contains("[2Jshed") && !listed.contains('\x1b'), "{listed}");
+    let shown = fleet.show("b1")?;
+    assert_eq!(["wifi", "second_wifi", "wifi_in_use"].map(|field| &shown[field]), ["barn", "shed", "shed"]);
+    is_refused(fleet.cluster.run("device set b1 -unset=wifi"), "-remove-wifi")?;
+    let (_, said) = fleet.play("device set -all -remove-wifi=barn -dry-run", None)?;
+    assert!(said.contains("b2 uses the Wi-Fi network \"barn\"") && !said.contains("b1 uses"), "{said}");
+
+    fleet.boards[0].rejects = true;
+    fleet.run("device set b1 -remove-wifi=barn", false, &["keeps its old settings"])?;
+    fleet.boards[0].rejects = false;
+    fleet.run("device set b1 -node-meta=room:hall", true, &[])?;
+    assert_eq!(fleet.both_networks(0)?, "barn/twelve hens shed/thirteen geese");
+    fleet.run("device set b1 -remove-wifi=barn", true, &[])?;
+    fleet.run("device set -all -remove-wifi=barn", true, &["b1 has no Wi-Fi network \"barn\"", "2 of 2"])?;
+    for index in 0..3 {
+        assert_eq!(fleet.both_networks(index)?, "shed/thirteen geese /");
+    }
+    Ok(())
+}
+
+#[test]
+fn only_the_password_of_the_network_in_use_goes_to_all_boards_at_once() -> Result<()> {
+    let mut fleet = Fleet::start()?;
+    (0..3).try_for_each(|index| fleet.join(index, "barn", 9))?;
+    fleet.run(ADD_SHED, true, &[])?;
+    fs::write(fleet.cluster.path("other"), "fourteen ducks")?;
+    for (used, flag, is_at_once) in
+        [("barn", "wifi", true), ("barn", "second-wifi", false), ("shed", "wifi", false), ("shed", "second-wifi", true)]
+    {
+        (0..3).try_for_each(|index| fleet.join(index, used, 9))?;
+        let (_, said) = fleet.play(&format!("device set -site=acme -{flag}-password-file=other -dry-run"), None)?;
+        assert_eq!(said.contains("all boards get it at once"), is_at_once, "{used}, {flag}: {said}");
+    }
+    fs::write(fleet.cluster.path("empty"), "")?;
+    fleet.run("device set -site=acme -second-wifi-password-file=empty", false, &["also name it with -second-wifi"])?;
+
+    fleet.cluster.run("device set b1 -second-wifi-password-file=other -out=b1.img")?;
+    let shown = fleet.show("b1")?;
+    assert_eq!(shown["pending"]["settings"]["second_wifi_password"], "(another one)");
+    assert!(!["hens", "geese", "ducks"].iter().any(|secret| shown.to_string().contains(secret)), "{shown}");
+    fleet.run("device set b1 -node-meta=room:hall -pending", true, &[])?;
+    assert_eq!(fleet.both_networks(0)?, "barn/twelve hens shed/fourteen ducks");
     Ok(())
 }
 

@@ -18,6 +18,7 @@ use super::{
     },
     cluster::nodes::{self, Nodes},
     error::Error,
+    image::settings::has_second_wifi,
     ota::configure,
     record::{
         Record,
@@ -28,6 +29,7 @@ use super::{
         pending::Stage,
         registry::Registry,
         store,
+        wifi::IGNORES_SECOND,
     },
 };
 use crate::cli::{
@@ -104,6 +106,9 @@ impl Request<'_> {
         if self.intent == Intent::Rotate {
             registry.check_air(&change.planned)?;
         }
+        if self.ignores_second_wifi(&registry, &change) {
+            context.complain(&format!("Warning: {}: {IGNORES_SECOND}", self.name));
+        }
         let written = registry
             .begin(&mut change)
             .and_then(|()| output::write(context, Some(&registry), &[(path, &change.image)]));
@@ -129,8 +134,8 @@ impl Request<'_> {
         let known =
             record.hardware.clone().or_else(|| self.emulator().kind()).or_else(|| reported_kind(nodes, &record.name));
         let model = Model::choose(context, cable.kind.or(known.filter(|_| is_known)))?;
+        let names_wifi = self.edit.names_wifi();
         let Edit { wifi, wifi_password, fields, image, .. } = &mut self.edit;
-        let names_wifi = wifi.is_some() || wifi_password.is_some();
         if names_wifi {
             model.check_has_wifi()?;
         }
@@ -157,6 +162,9 @@ impl Request<'_> {
         let emulator = self.emulator();
         let mut registry = Registry::lock(self.access)?;
         let mut change = self.plan(context, &mut registry, &self.edit_for(model)?)?;
+        if !cable.writes_firmware && self.ignores_second_wifi(&registry, &change) {
+            return Err(format!("{} cannot take the new settings: {IGNORES_SECOND}", self.name).into());
+        }
         let record = &mut change.planned;
         record.hardware = if model.is_emulated() { None } else { Some(model.kind.clone()) };
         let name = record.name.clone();
@@ -275,6 +283,12 @@ impl Request<'_> {
             edit.unset.push("advertise".to_owned());
         }
         Ok(edit)
+    }
+
+    /// Whether the change has a second Wi-Fi network, for hardware whose present firmware cannot use it.
+    fn ignores_second_wifi(&self, registry: &Registry, change: &Change) -> bool {
+        let is_same_board = matches!(self.intent, Intent::Set | Intent::Rotate);
+        is_same_board && has_second_wifi(&change.image) && registry.ignores_second_wifi(&self.name)
     }
 
     fn plan(&self, context: &mut Context<'_>, registry: &mut Registry, edit: &Edit) -> Result<Change, Error> {

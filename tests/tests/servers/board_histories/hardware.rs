@@ -24,6 +24,8 @@ pub struct Hardware {
     pub rejects: bool,
     /// The Wi-Fi passwords of all images that it has tried over the air.
     pub tried: Vec<String>,
+    /// The Wi-Fi network that it reports. `None`: its firmware uses only the first one.
+    pub wifi: Option<&'static str>,
     /// The release that it has kept.
     pub release: u32,
     /// The everyday key of its settings, and the one that a release has put in its place.
@@ -45,11 +47,17 @@ impl Hardware {
             trial: None,
             rejects: false,
             tried: Vec::new(),
+            wifi: None,
             release: 0,
             rotation: None,
             metadata,
             starts: 0,
         }
+    }
+
+    /// Sets the newest format of settings that the firmware in both slots reads.
+    pub fn set_format(&mut self, format: u8) {
+        self.metadata.settings_format = Some(format);
     }
 
     pub fn settings(&self) -> Settings<'_> {
@@ -133,6 +141,9 @@ impl Hardware {
         let mut meta = json!({"board": "pico-w", "lictor-start": format!("{} requested", self.starts)});
         for (key, value) in self.metadata.all_pairs().iter() {
             meta[key] = value.to_string().into();
+        }
+        if let Some(wifi) = self.wifi {
+            meta["lictor-wifi"] = wifi.into();
         }
         for (key, value) in self.settings().node_meta() {
             meta[key] = value.into();

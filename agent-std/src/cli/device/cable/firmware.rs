@@ -6,11 +6,14 @@ use std::{
 };
 
 use agent_base::text::hex;
-use agent_embedded::update::Product;
+use agent_embedded::{
+    provision::format_of,
+    update::{Product, format_read_by},
+};
 use object::Object as _;
 use sha2::{Digest, Sha256};
 
-use crate::cli::input::bounded;
+use crate::cli::{device::image::settings::has_second_wifi, input::bounded};
 
 /// The partitions of an ESP32 that say which of its slots starts.
 pub const UPDATE_PARTITIONS: [&str; 2] = ["otadata", "update"];
@@ -104,10 +107,19 @@ pub enum Network {
     Ethernet,
 }
 
+/// Whether it is known that a firmware cannot read the settings in `image`. Only two kinds say which they read: firmware with
+/// OTA updates, and projects with our Wi-Fi driver for the Pico SDK.
+pub fn is_too_old_for(program: &[u8], image: &[u8]) -> bool {
+    if Product::find(program).is_some() {
+        return format_of(image) > Some(format_read_by(program));
+    }
+    has_second_wifi(image) && has_symbol(program, "_lictor_wifi") && !has_symbol(program, "lictor_settings_second_wifi")
+}
+
 /// Returns the network of our firmware for a Pico, or of our drivers for the Pico SDK. `None`: it is unknown. The symbols of
 /// the Wi-Fi chip's driver would prove nothing, because a project may use that chip for its LED, or with its own password.
 pub fn network(program: &[u8]) -> Option<Network> {
-    let product = agent_embedded::update::Product::find(program);
+    let product = Product::find(program);
     if product == Some(super::flash::PICO_W) || has_symbol(program, "_lictor_wifi") {
         Some(Network::Wifi)
     } else if product == Some("w5500-evb-pico") || has_symbol(program, "_lictor_ethernet") {

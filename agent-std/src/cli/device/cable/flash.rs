@@ -229,6 +229,9 @@ pub(crate) fn commands(context: &mut Context<'_>, request: &Request<'_>) -> Resu
     let settings = request.settings.map(|path| files.read(path)).transpose()?;
     if let (Some(path), Some(bytes)) = (request.settings, &settings) {
         Settings::decode(bytes).map_err(|why| format!("Error in {path}: {why}"))?;
+        if firmware::is_too_old_for(&program, bytes) {
+            return Err(wrong(format!("it cannot read the settings in {path}: build it with a later Lictor")).into());
+        }
     }
     let credentials = request.credentials.map(|path| files.read(path)).transpose()?;
     if let (Some(path), Some(bytes)) = (request.credentials, &credentials) {

@@ -103,7 +103,7 @@ impl Model {
     /// Refuses Wi-Fi settings that would have no effect. Only the owner of a product knows whether it has a radio.
     pub fn check_has_wifi(&self) -> Result<(), &'static str> {
         if !self.needs_wifi() && self.kind.chip.is_none() {
-            return Err("-wifi is only for boards with Wi-Fi, and so is -wifi-password-file");
+            return Err("-wifi is only for boards with Wi-Fi, and so are -second-wifi and the passwords");
         }
         if self.network == Some(Network::Ethernet) {
             return Err(

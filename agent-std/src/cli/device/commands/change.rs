@@ -10,7 +10,7 @@ use super::{
     selection::{self, Selection},
 };
 use crate::cli::{
-    CommandKind, Spec, ask,
+    CommandKind, Spec,
     client::Client,
     context::{Context, Outcome, single},
     device::{
@@ -44,6 +44,7 @@ pub(crate) const SET: Spec = Spec {
             that are done.\n\n\
             For a new Wi-Fi password, start this command while the old one still works. All boards get it at once. When they \
             leave the router's list of clients, change the password there. If the old password is gone, you need the cable.\n\n\
+            Before you replace a router, add the next network with -second-wifi. Afterwards, pass the old one to -remove-wifi.\n\n\
             A board also gets the servers' current addresses and gossip keys, even if you name no setting.\n\n\
             $ {cmd} device set -site=acme -wifi-password-file=-\n\
             $ {cmd} device set oven -node-meta=room:attic -cable\n\
@@ -60,7 +61,7 @@ pub(crate) const SET: Spec = Spec {
                 "flashed",
                 "Only confirm the pending settings, because you have flashed the board with its newest file of -out.",
             );
-            command.args([unset(), flags::advanced(flashed), flags::advanced(replace_key)])
+            command.args(removals()).args([flags::advanced(flashed), flags::advanced(replace_key)])
         },
         run: |context, matches| run(context, matches, Selection::read(matches, true)?, Intent::Set),
     },
@@ -78,7 +79,7 @@ pub(crate) const REPLACE: Spec = Spec {
     kind: CommandKind::Leaf {
         flags: |command| {
             let force = flags::switch("force", "Also lock out a board that still runs.");
-            common(command).args(options::settings()).args([unset(), force])
+            common(command).args(options::settings()).args(removals()).arg(force)
         },
         run: |context, matches| {
             let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
@@ -156,8 +157,11 @@ fn air_flags() -> Vec<&'static str> {
     stages::NAMES.into_iter().filter(|name| *name != "dry-run").chain(["key", "replace-key"]).collect()
 }
 
-fn unset() -> Arg {
-    flags::list("unset", "setting", "Remove a setting that `device show` lists, such as wifi or node_meta.room.")
+fn removals() -> [Arg; 2] {
+    [
+        flags::list("unset", "setting", "Remove a setting that `device show` lists, such as wifi or node_meta.room."),
+        flags::text("remove-wifi", "name", "Remove one of two Wi-Fi networks. The other one stays, with its password."),
+    ]
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches, selection: Selection, intent: Intent) -> Outcome {
@@ -190,7 +194,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, selection: Selection, in
         let names = selection.resolve(context, &access, None)?;
         let mut edit = read_edit(context, matches, intent)?;
         if selection.single().is_none() {
-            confirm_password(context, matches, &edit)?;
+            options::confirm_password(context, matches, &edit)?;
         }
         if selection.is_matching() {
             edit.site = if edit.site == Wanted::NoSite { Wanted::NoSite } else { Wanted::Unchanged };
@@ -239,20 +243,14 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches, selection: Selection, in
 fn read_edit(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) -> Result<Edit, Error> {
     let mut edit = match intent {
         Intent::Rotate => Edit { has_pending: flags::is_on(matches, "pending"), ..Edit::default() },
-        _ => Edit { unset: flags::values(matches, "unset"), ..options::edit(context, matches)? },
+        _ => Edit {
+            unset: flags::values(matches, "unset"),
+            remove_wifi: flags::value(matches, "remove-wifi").map(str::to_owned),
+            ..options::edit(context, matches)?
+        },
     };
     options::read_settings_file(context, matches, &mut edit)?;
     Ok(edit)
-}
-
-/// Asks again for a hidden password, because a typing error would take many boards off the network.
-fn confirm_password(context: &mut Context<'_>, matches: &ArgMatches, edit: &Edit) -> Result<(), Error> {
-    let Some(password) = &edit.wifi_password else { return Ok(()) };
-    let was_typed = flags::value(matches, "wifi-password-file") == Some("-") && context.terminal.can_ask;
-    if was_typed && ask::secret(context, "Wi-Fi password again")? != *password {
-        return Err("The two passwords differ. Nothing was changed".into());
-    }
-    Ok(())
 }
 
 impl<'a> Job<'a> {

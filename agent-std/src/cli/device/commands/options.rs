@@ -18,6 +18,10 @@ use crate::cli::{
     flags,
 };
 
+/// The flags with the passwords of the two Wi-Fi networks, and what the user is asked for.
+const PASSWORD: (&str, &str) = ("wifi-password-file", "Wi-Fi password");
+const SECOND_PASSWORD: (&str, &str) = ("second-wifi-password-file", "Password of the second Wi-Fi network");
+
 /// Adds `-cluster`, and the flags that say how to reach the agent.
 pub fn cluster(command: Command) -> Command {
     flags::http(command).arg(cluster_flag())
@@ -32,10 +36,12 @@ pub fn cluster_flag() -> Arg {
 }
 
 /// The flags of [`edit`].
-pub fn settings() -> [Arg; 11] {
+pub fn settings() -> [Arg; 13] {
     [
         flags::text("wifi", "name", "The Wi-Fi network."),
         flags::text("wifi-password-file", "file", "File with its password. With \"-\", you type it, or pipe it in."),
+        flags::text("second-wifi", "name", "Another Wi-Fi network, for when the first one leads to no server."),
+        flags::text("second-wifi-password-file", "file", "The same as -wifi-password-file, for that network."),
         flags::switch(
             "remote",
             "Send heartbeats to a server instead of gossiping: for NAT, firewalls and cellular links.",
@@ -110,7 +116,7 @@ pub fn names(flags: &[Arg]) -> Vec<&str> {
     flags.iter().map(|flag| flag.get_id().as_str()).collect()
 }
 
-/// Reads the flags of [`settings`], and the password.
+/// Reads the flags of [`settings`], and the passwords.
 pub fn edit(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Edit, Error> {
     let text = |name| flags::value(matches, name).map(str::to_owned);
     let node_meta: Result<_, _> = flags::values(matches, "node-meta").iter().map(|it| node_meta::flag(it)).collect();
@@ -119,21 +125,64 @@ pub fn edit(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Edit, Err
         remote: matches.get_one("remote").copied(),
         heartbeat: text("heartbeat"),
         wifi: text("wifi"),
+        second_wifi: text("second-wifi"),
         update_keys: flags::values(matches, "update-key"),
         node_meta: node_meta.map_err(Error::Usage)?,
         site: site(matches)?,
         needs: needs(matches)?,
         ..Edit::default()
     };
-    edit.wifi_password = match flags::value(matches, "wifi-password-file") {
-        Some("-") if context.terminal.can_ask => Some(ask::secret(context, "Wi-Fi password (hidden)")?),
-        Some(path) => Some(read_password(context, path)?),
-        None => None,
+    if !context.terminal.can_ask && [PASSWORD, SECOND_PASSWORD].iter().all(|(flag, _)| is_input(matches, flag)) {
+        return Err("Standard input can be only one of the files".into());
+    }
+    edit.wifi_password = password(context, matches, PASSWORD)?;
+    edit.second_wifi_password = password(context, matches, SECOND_PASSWORD)?;
+    // A typing error in this one would only show when the first network is gone.
+    confirm(context, matches, SECOND_PASSWORD, edit.second_wifi_password.as_deref())?;
+    Ok(edit)
+}
+
+/// Asks again for the first password if it was hidden, because a typing error would take many boards off the network.
+pub fn confirm_password(context: &mut Context<'_>, matches: &ArgMatches, edit: &Edit) -> Result<(), Error> {
+    confirm(context, matches, PASSWORD, edit.wifi_password.as_deref())
+}
+
+/// Whether [`edit`] uses up the standard input.
+pub fn has_password_from_input(matches: &ArgMatches) -> bool {
+    [PASSWORD, SECOND_PASSWORD].iter().any(|(flag, _)| is_input(matches, flag))
+}
+
+fn is_input(matches: &ArgMatches, flag: &str) -> bool {
+    flags::optional(matches, flag) == Some("-")
+}
+
+fn password(
+    context: &mut Context<'_>,
+    matches: &ArgMatches,
+    (flag, prompt): (&str, &str),
+) -> Result<Option<String>, Error> {
+    let password = match flags::value(matches, flag) {
+        Some("-") if context.terminal.can_ask => ask::secret(context, &format!("{prompt} (hidden)"))?,
+        Some(path) => read_password(context, path)?,
+        None => return Ok(None),
     };
-    if edit.wifi_password.as_ref().is_some_and(|password| password.trim() != password) {
+    if password.trim() != password {
         context.complain("Warning: the Wi-Fi password begins or ends with a blank, which counts as a part of it");
     }
-    Ok(edit)
+    Ok(Some(password))
+}
+
+fn confirm(
+    context: &mut Context<'_>,
+    matches: &ArgMatches,
+    (flag, prompt): (&str, &str),
+    password: Option<&str>,
+) -> Result<(), Error> {
+    let was_typed = is_input(matches, flag) && context.terminal.can_ask;
+    if was_typed && Some(ask::secret(context, &format!("{prompt} again"))?.as_str()) != password {
+        return Err("The two passwords differ. Nothing was changed".into());
+    }
+    Ok(())
 }
 
 /// Reads the line with a Wi-Fi password. An editor may have left blank lines around it.
@@ -153,7 +202,7 @@ fn read_password(context: &mut Context<'_>, path: &str) -> Result<String, Error>
 /// Returns the reader for the files of a command, after [`edit`] may have used up the standard input.
 pub fn files<'a>(context: &'a mut Context<'_>, matches: &ArgMatches) -> Files<'a> {
     let mut files = Files::new(context.input);
-    files.is_taken = flags::optional(matches, "wifi-password-file") == Some("-");
+    files.is_taken = has_password_from_input(matches);
     files
 }
 

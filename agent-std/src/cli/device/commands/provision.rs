@@ -41,17 +41,19 @@ pub(crate) const SPEC: Spec = Spec {
             seeds (a list of up to 4 members to join), serf_only, require_channel (true: never call servers in \
             plain text), ports (an object with gossip and dns), low_bandwidth (true: send less, for metered links), \
             remote and heartbeat (as the flags; seeds are then the servers, with their RPC port or board_port), \
-            wifi (the name of the network that a board with a radio joins), country (two letters, such as \"DE\": the \
+            wifi (the name of the network that a board with a radio joins), second_wifi (as the flag), \
+            country (two letters, such as \"DE\": the \
             radio of an ESP32 follows its rules), update_keys (as -update-key), node_meta (an object, as -node-meta), \
             services and checks (as in an agent's \
             config file, with up to 4 tags and checks each; args [\"0\"] is the firmware's probe 0).\n\n\
-            Gossip keys, the token and a password are not part of it: they come from separate files.\n\n\
+            Gossip keys, the token and passwords are not part of it: they come from separate files.\n\n\
             On a terminal and without a cluster, FILE may be left out: the command then prompts for the name, the \
             seeds, the key and the Wi-Fi network. Without -out and -port, it searches the serial ports for the \
             board.\n\n\
             -each takes many boards from a table, as a spreadsheet saves it (CSV). The first line has the column \
             names: name, and optionally address, gateway, dns, node_id, datacenter, advertise, seeds, site, remote \
-            (yes or no), heartbeat, wifi, wifi_password, token, key (of a sleeping device), and meta.KEY for node metadata, such as meta.room. \
+            (yes or no), heartbeat, wifi, wifi_password, second_wifi, second_wifi_password, \
+            token, key (of a sleeping device), and meta.KEY for node metadata, such as meta.room. \
             FILE then has what all boards have in common, and \
             may be left out. -out is a directory, and gets an image for each new board. Boards that \
             exist or were removed are skipped.\n\n\
@@ -122,7 +124,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         device_key: flags::value(matches, "key-file"),
         // With a cluster, the flag names a management token, which must never reach a board.
         token: if wants_cluster { None } else { flags::value(matches, "token-file") },
-        is_input_taken: flags::value(matches, "wifi-password-file") == Some("-"),
+        is_input_taken: options::has_password_from_input(matches),
     };
     let rows = source.read(context, edit, &secrets)?;
     let has_own_cluster = !matches.contains_id("cluster") && Server::of_user(context).is_some();

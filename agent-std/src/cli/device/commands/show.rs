@@ -26,7 +26,8 @@ use crate::cli::{
             pending::Stage,
             registry::{Board, Registry, Standing},
             store::Store,
-            values::{PASSWORD, plain},
+            values::{PASSWORDS, plain},
+            wifi::IGNORES_SECOND,
         },
     },
     flags,
@@ -49,7 +50,8 @@ pub(crate) const SPEC: Spec = Spec {
 };
 
 /// The rows that come first.
-const FIRST: [&str; 7] = ["name", "site", "model", "address", "health", "release", "state"];
+const FIRST: [&str; 10] =
+    ["name", "site", "model", "address", "health", "release", "state", "wifi", "second_wifi", "wifi_in_use"];
 /// Maximum length of an image in bytes. A page of flash is far shorter.
 const MAX_PAGE: u64 = 1 << 20;
 
@@ -114,6 +116,7 @@ fn of_board(context: &mut Context<'_>, access: &Access, name: &str) -> Result<Va
             shown["health"] = json!(entry.health);
             shown["address"] = json!(entry.address);
             shown["release"] = json!(entry.release);
+            shown["wifi_in_use"] = json!(entry.wifi);
             if !entry.model.is_empty() {
                 shown["model"] = json!(entry.model);
             }
@@ -123,6 +126,9 @@ fn of_board(context: &mut Context<'_>, access: &Access, name: &str) -> Result<Va
     }
     if record.is_admitted() && registry.nodes.is_new(name) && shown.get("pending").is_none() {
         shown["pending"] = json!({ "state": "until the board first joins: all of its settings" });
+    }
+    if record.networks().count() == 2 && registry.ignores_second_wifi(name) {
+        context.complain(&format!("Warning: {name}: {IGNORES_SECOND}"));
     }
     let reported = registry.nodes.update_metadata(name).as_ref().map(keys::reported_keys).unwrap_or_default();
     if !reported.is_empty() && !record.update_keys().iter().map(PublicKey::id).eq(reported.iter().copied().map(Some)) {
@@ -140,7 +146,7 @@ fn pending(record: &Record) -> Option<Value> {
     for name in record.pending_names() {
         settings[&name] = json!(match values.get(&name) {
             "" => "(none)",
-            _ if name == PASSWORD => "(another one)",
+            _ if PASSWORDS.contains(&name.as_str()) => "(another one)",
             value => value,
         });
     }
@@ -163,7 +169,10 @@ fn of_record(record: &Record, state: &str) -> Value {
     let mut shown = json!({ "settings": "unknown: they are not in this cluster directory" });
     if let Some(settings) = record.current_settings() {
         shown = json!(settings);
-        shown["has_wifi_password"] = json!(!record.wifi_password.is_empty());
+        shown["has_wifi_password"] = json!(!record.wifi_passwords.first.is_empty());
+        if !settings.second_wifi.is_empty() {
+            shown["has_second_wifi_password"] = json!(!record.wifi_passwords.second.is_empty());
+        }
     }
     shown["name"] = json!(record.name);
     shown["state"] = json!(state);
@@ -222,6 +231,9 @@ fn shown(settings: &Settings<'_>, more: &MoreSettings<'_>) -> Result<Value, &'st
     shown["keys"] = json!(settings.keys.len());
     shown["has_token"] = json!(!settings.token.is_empty());
     shown["has_wifi_password"] = json!(!settings.wifi.password.is_empty());
+    if !more.second_wifi.name.is_empty() {
+        shown["has_second_wifi_password"] = json!(!more.second_wifi.password.is_empty());
+    }
     Ok(shown)
 }
 
@@ -249,7 +261,10 @@ mod tests {
         let wifi = Wifi { name: "barn", password: "twelve hens" };
         let mut settings = Settings { token: "secret", wifi, ..Settings::default() };
         settings.keys.push(b"sixteen bytes !!").unwrap();
-        let shown = shown(&settings, &MoreSettings::default()).unwrap();
+        let mut more = MoreSettings::default();
+        more.second_wifi = Wifi { name: "stable", password: "seven hens" };
+        let shown = shown(&settings, &more).unwrap();
+        assert_eq!((&shown["second_wifi"], &shown["has_second_wifi_password"]), (&json!("stable"), &json!(true)));
         assert_eq!((&shown["keys"], &shown["has_token"]), (&json!(1), &json!(true)));
         assert_eq!(shown["require_channel"], false);
         let text = shown.to_string();

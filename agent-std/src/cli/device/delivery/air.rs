@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use agent_core::agent::WIFI_KEY;
 use agent_embedded::update::Protection;
 
 use super::Request;
@@ -69,7 +70,7 @@ impl Air<'_> {
         if changes.is_empty() {
             return fail_for(left_out);
         }
-        self.prepare_for_password(context, &changes, &left_out, &mut options)?;
+        self.prepare_for_password(context, &registry.nodes, &changes, &left_out, &mut options)?;
         if is_dry {
             return configure::send(context, self.access, parcels, left_out, options).outcome;
         }
@@ -124,7 +125,7 @@ impl Air<'_> {
             if converts && edit.mode().is_none() && !edit.has_pending {
                 return Err(Error::OtherMode(name));
             }
-            let checked = options.check(&metadata, &change.image);
+            let checked = options.check(&metadata, registry.nodes.meta(&name, WIFI_KEY), &change.image);
             checked.map_err(|why| format!("{name} cannot take the new settings: {why}"))?;
         }
         let parcel = Outgoing::new("the new image", change.image.clone(), None)?;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use agent_core::agent::WIFI_KEY;
 use agent_rollout::Most;
 
 use super::air::Air;
@@ -10,37 +11,47 @@ use crate::cli::{
     ask,
     context::Context,
     device::{
+        cluster::nodes::Nodes,
         error::Error,
         names,
         ota::{configure::Options, fleet},
-        record::{
-            change::Change,
-            values::{PASSWORD, WIFI},
-        },
+        record::{Record, change::Change, edit::Edit},
     },
     health::Snapshot,
 };
 
 impl Air<'_> {
-    /// Puts all boards into one group if only their password changes, and says what the user must do at the router.
+    /// Puts all boards into one group if the network that they use gets another password, and says what the user must do at the router.
     pub(super) fn prepare_for_password(
         &self,
         context: &mut Context<'_>,
+        nodes: &Nodes,
         changes: &[Change],
         left_out: &BTreeMap<String, String>,
         options: &mut Options,
     ) -> Result<(), Error> {
-        let Some(first) = changes.iter().find(|change| changes_only_password(change)) else { return Ok(()) };
-        if self.is_fleet && first.planned.wifi_password.is_empty() && self.edit.wifi.is_none() {
-            return Err("The Wi-Fi password is empty. If the network is open, also name it with -wifi".into());
+        if self.is_fleet {
+            check_not_emptied(&self.edit, changes)?;
         }
-        let risks = [self.stranded(context, changes, left_out)?, several_networks(changes)];
+        let affected: Vec<(&Record, &str)> = changes
+            .iter()
+            .filter_map(|change| Some((&change.planned, network_with_new_password(nodes, change)?)))
+            .collect();
+        if affected.is_empty() {
+            return Ok(());
+        }
+        let risks = [self.stranded(context, changes, left_out)?, several_networks(&affected)];
         for risk in risks.iter().flatten() {
             context.complain(&format!("Warning: {risk}"));
         }
         let must_ask = risks.iter().any(Option::is_some) && context.terminal.can_ask && !options.is_dry;
         if must_ask && !ask::confirm(context, "Send the password anyway?")? {
             return Err("Nothing was sent".into());
+        }
+        if affected.iter().any(|(board, _)| board.networks().count() == 2) {
+            context.say(
+                "A board that reaches a server through its other network keeps the password, even if that is wrong",
+            );
         }
 
         let who = match changes {
@@ -84,25 +95,49 @@ impl Air<'_> {
         let present: BTreeSet<&str> = present.map(|node| node.node.as_str()).collect();
         let absent = changes.iter().map(|change| &change.planned.name).filter(|name| !present.contains(name.as_str()));
         let stranded: Vec<String> = absent.chain(left_out.keys()).cloned().collect();
+        let has_second = changes.iter().any(|change| change.before.networks().count() == 2);
+        let unless = if has_second { ", unless they have another network that works" } else { "" };
         Ok((!stranded.is_empty()).then(|| {
             format!(
-                "these boards do not answer or are left out, so they need the cable once the router has the new password: {}",
+                "these boards do not answer or are left out, so they need the cable once the router has the new password{unless}: {}",
                 names::some(&stranded)
             )
         }))
     }
 }
 
-fn changes_only_password(change: &Change) -> bool {
-    let names = change.planned.values().differences(&change.before.values());
-    names.iter().any(|name| name == PASSWORD) && names.iter().all(|name| name != WIFI)
+/// Refuses to empty the password of a network that is not named. An empty file is usually what a failed command has left.
+fn check_not_emptied(edit: &Edit, changes: &[Change]) -> Result<(), Error> {
+    for Change { before, planned, .. } in changes {
+        for (network, (flag, named)) in
+            planned.networks().zip([("wifi", &edit.wifi), ("second-wifi", &edit.second_wifi)])
+        {
+            let had_password = before.password_of(network).is_some_and(|old| !old.is_empty());
+            if had_password && planned.password_of(network) == Some("") && named.is_none() {
+                return Err(
+                    format!("The Wi-Fi password is empty. If the network is open, also name it with -{flag}").into()
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the network that only gets another password, unless the board is in its other one. A board that does not report
+/// its network has only one.
+fn network_with_new_password<'a>(nodes: &Nodes, change: &'a Change) -> Option<&'a str> {
+    let Change { before, planned, .. } = change;
+    let used = nodes.meta(&planned.name, WIFI_KEY).filter(|used| planned.password_of(used).is_some());
+    let is_changed =
+        |network: &&str| before.password_of(network).is_some_and(|old| Some(old) != planned.password_of(network));
+    planned.networks().filter(is_changed).find(|network| used.is_none_or(|used| used == *network))
 }
 
 /// Names the networks, if the boards are in several.
-fn several_networks(changes: &[Change]) -> Option<String> {
-    let mut networks: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for Change { planned, .. } in changes.iter().filter(|change| changes_only_password(change)) {
-        networks.entry(planned.values().get(WIFI).to_owned()).or_default().push(planned.name.clone());
+fn several_networks(affected: &[(&Record, &str)]) -> Option<String> {
+    let mut networks: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (board, network) in affected {
+        networks.entry(network).or_default().push(board.name.clone());
     }
     let parts: Vec<String> =
         networks.iter().map(|(wifi, boards)| format!("{wifi:?} ({})", names::some(boards))).collect();

@@ -34,6 +34,7 @@ pub struct Input {
     pub heartbeat: Option<String>,
     low_bandwidth: bool,
     pub wifi: String,
+    pub second_wifi: String,
     country: Option<String>,
     pub update_keys: Vec<String>,
     #[serde(alias = "meta", deserialize_with = "node_meta::deserialize")]
@@ -58,6 +59,7 @@ impl Default for Input {
             heartbeat: None,
             low_bandwidth: false,
             wifi: String::new(),
+            second_wifi: String::new(),
             country: None,
             update_keys: Vec::new(),
             node_meta: BTreeMap::new(),
@@ -99,6 +101,8 @@ pub struct Secrets<'a> {
     pub token: &'a str,
     /// The password of the Wi-Fi network.
     pub wifi: &'a str,
+    /// That of the second one.
+    pub second_wifi: &'a str,
 }
 
 /// Returns the image with the settings in the JSON `text`.
@@ -149,6 +153,7 @@ impl Input {
             secrets.keys.lines().map(str::trim).filter(|line| !line.is_empty()).map(|line| STANDARD.decode(line));
         // The decoder's error would show a part of the key.
         let keys = keys.collect::<Result<Vec<_>, _>>().map_err(|_| "a gossip key is not base64")?;
+        let second_wifi = self.second_network(secrets.second_wifi)?;
         let mut room = [0; MAX_IMAGE];
         if self.serf_only && !self.node_meta.is_empty() {
             return Err("node_meta is stored in the catalog, which serf_only does not use: remove one".to_owned());
@@ -166,7 +171,7 @@ impl Input {
             token: rules::token(secrets.token)?,
             serf_only: self.serf_only,
             low_bandwidth: self.low_bandwidth,
-            wifi: wifi(&self.wifi, secrets.wifi)?,
+            wifi: wifi("wifi", &self.wifi, secrets.wifi)?,
             ports: self.ports()?,
             registrations: &records,
             ..Settings::default()
@@ -185,6 +190,7 @@ impl Input {
         let update_keys = read_update_keys(&self.update_keys)?;
         let mut more = MoreSettings::default();
         (more.country, more.update_keys) = (self.country.as_deref().map(country).transpose()?, &update_keys);
+        more.second_wifi = second_wifi;
         more.require_channel = self.require_channel.unwrap_or_default();
         if more.require_channel && (settings.token.is_empty() || settings.serf_only) {
             return Err("require_channel needs a token, which is the key of the channel, and no serf_only".to_owned());
@@ -199,6 +205,17 @@ impl Input {
     /// The advertised address, if it has a port. Without one, remote boards behind one router may share it.
     pub fn advertised_socket(&self) -> Option<SocketAddrV4> {
         self.advertise.as_deref()?.trim().parse().ok()
+    }
+
+    fn second_network<'a>(&'a self, password: &'a str) -> Result<Wifi<'a>, String> {
+        if !self.second_wifi.is_empty() && (self.wifi.is_empty() || self.wifi == self.second_wifi) {
+            return Err(format!(
+                "second_wifi needs a first network with another name. To keep only {:?} of two networks, name the other one \
+                 with `device set -remove-wifi`",
+                self.second_wifi
+            ));
+        }
+        wifi("second_wifi", &self.second_wifi, password)
     }
 
     fn ports(&self) -> Result<Ports, String> {
@@ -269,6 +286,11 @@ fn undiscoverable_service(mut registrations: &[u8]) -> Option<String> {
     }
 }
 
+/// Whether an image has a second Wi-Fi network.
+pub fn has_second_wifi(image: &[u8]) -> bool {
+    MoreSettings::decode(image).is_ok_and(|more| !more.second_wifi.name.is_empty())
+}
+
 /// Returns a warning if `board` does not use the country in its settings. `board` begins with the name of its firmware.
 pub fn unused_country(board: &str, image: &[u8]) -> Option<&'static str> {
     let has_country = MoreSettings::decode(image).is_ok_and(|more| more.country.is_some());
@@ -277,16 +299,16 @@ pub fn unused_country(board: &str, image: &[u8]) -> Option<&'static str> {
 }
 
 /// The name of a network has up to 32 bytes. A password has 8 to 63 bytes, or is a key of 64 digits (IEEE 802.11).
-fn wifi<'a>(name: &'a str, file: &'a str) -> Result<Wifi<'a>, String> {
+fn wifi<'a>(field: &str, name: &'a str, file: &'a str) -> Result<Wifi<'a>, String> {
     let password = file.trim_end_matches(['\r', '\n']);
     match (name.len(), password.len()) {
-        (1..=32, 64) if !password.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
-            Err("the password of a Wi-Fi network has 8 to 63 bytes, or is a key of 64 hexadecimal digits".to_owned())
-        }
+        (1..=32, 64) if !password.bytes().all(|byte| byte.is_ascii_hexdigit()) => Err(format!(
+            "{field}: the password of a Wi-Fi network has 8 to 63 bytes, or is a key of 64 hexadecimal digits"
+        )),
         (0, 0) | (1..=32, 0 | 8..=64) => Ok(Wifi { name, password }),
-        (0, _) => Err("there is a password for a Wi-Fi network, and no name: add \"wifi\"".to_owned()),
-        (33.., _) => Err("wifi: the name is longer than 32 bytes".to_owned()),
-        _ => Err("the password of a Wi-Fi network has 8 to 64 bytes".to_owned()),
+        (0, _) => Err(format!("there is a password for a Wi-Fi network, and no name: add {field:?}")),
+        (33.., _) => Err(format!("{field}: the name is longer than 32 bytes")),
+        _ => Err(format!("{field}: the password of a Wi-Fi network has 8 to 64 bytes")),
     }
 }
 
@@ -347,7 +369,7 @@ mod tests {
     #[test]
     fn a_remote_board_advertises_without_a_port() {
         let text = r#"{"remote": true, "advertise": "192.0.2.1", "seeds": ["10.0.0.2:8300"]}"#;
-        let image = image(text, Secrets { keys: "", token: "secret", wifi: "" }).unwrap();
+        let image = image(text, Secrets { keys: "", token: "secret", ..Secrets::default() }).unwrap();
         assert_eq!(Settings::decode(&image).unwrap().advertise.unwrap().0, [192, 0, 2, 1]);
         assert_eq!(Input::parse(text).unwrap().advertised_socket(), None);
     }
@@ -357,7 +379,8 @@ mod tests {
         let text = r#"{"name": "north", "datacenter": "dc2", "network": {"address": "10.0.0.7/24", "gateway": "10.0.0.1"},
                        "advertise": "192.0.2.1:8301", "seeds": ["10.0.0.2", "consul.example:8301"],
                        "low_bandwidth": true, "wifi": "barn"}"#;
-        let secrets = Secrets { keys: &format!("{KEY}\n\n"), token: "secret\n", wifi: " twelve hens\n" };
+        let secrets =
+            Secrets { keys: &format!("{KEY}\n\n"), token: "secret\n", wifi: " twelve hens\n", second_wifi: "" };
         let image = image(text, secrets).unwrap();
         let settings = Settings::decode(&image).ok().unwrap();
         assert_eq!((settings.node_name, settings.datacenter, settings.token), ("north", "dc2", "secret"));
@@ -373,7 +396,8 @@ mod tests {
     fn fields_are_normalised_as_by_an_agent() {
         let text =
             r#"{"datacenter": "DC2", "node_id": "8C9F7B3E-0000-4000-8000-00000000000A", "require_channel": true}"#;
-        let image = image(text, Secrets { keys: &format!("{KEY}\r\n{KEY}"), token: "secret", wifi: "" }).unwrap();
+        let image =
+            image(text, Secrets { keys: &format!("{KEY}\r\n{KEY}"), token: "secret", ..Secrets::default() }).unwrap();
         let settings = Settings::decode(&image).ok().unwrap();
         assert_eq!((settings.datacenter, settings.node_id), ("dc2", "8c9f7b3e-0000-4000-8000-00000000000a"));
         assert!(settings.keys.len() == 1 && MoreSettings::decode(&image).unwrap().require_channel);
@@ -403,7 +427,7 @@ mod tests {
         let heartbeat = |more: Value, keys| {
             let mut text = json!({ "remote": true, "seeds": ["boards.example:8304"] });
             text.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-            let image = image(&text.to_string(), Secrets { keys, token: "secret", wifi: "" });
+            let image = image(&text.to_string(), Secrets { keys, token: "secret", ..Secrets::default() });
             image.map(|image| Settings::decode(&image).ok().unwrap().ports.heartbeat_secs())
         };
         assert_eq!(heartbeat(json!({}), ""), Ok(Some(30)));
@@ -488,6 +512,8 @@ mod tests {
             (r#"{"node_meta": {"a": 1, "b": 2, "c": 3, "d": 4, "e": 5}}"#, "", "4 keys, and 80 bytes"),
             (r#"{"node_meta": ["room"]}"#, "", "node_meta must be an object"),
             (r#"{"node_meta": {"room": "x"}, "serf_only": true}"#, "", "serf_only does not use"),
+            (r#"{"second_wifi": "barn"}"#, "", "needs a first network"),
+            (r#"{"wifi": "barn", "second_wifi": "barn"}"#, "", "with another name"),
             (r#"{"node_id": "7"}"#, "", "not a UUID"),
             (r#"{"seeds": ["a", "b", "c", "d", "e"]}"#, "", "more than 4 seeds"),
             (r#"{"country": "Germany"}"#, "", "two letters"),

@@ -27,8 +27,8 @@ enum Column<'a> {
     Seeds,
     /// The ACL token.
     Token,
-    /// The password of the Wi-Fi network.
-    WifiPassword,
+    /// The password of the first Wi-Fi network (0), or of the second one (1).
+    WifiPassword(usize),
     /// The key of a device that sleeps.
     Key,
     /// The site to which the token is bound.
@@ -38,13 +38,14 @@ enum Column<'a> {
 }
 
 /// Names of columns, without spaces, hyphens and underscores, and in small letters.
-const COLUMNS: [(&str, Column<'_>); 19] = [
+const COLUMNS: [(&str, Column<'_>); 21] = [
     ("name", Column::Text("name")),
     ("nodename", Column::Text("name")),
     ("nodeid", Column::Text("node_id")),
     ("datacenter", Column::Text("datacenter")),
     ("advertise", Column::Text("advertise")),
     ("wifi", Column::Text("wifi")),
+    ("secondwifi", Column::Text("second_wifi")),
     ("address", Column::Network("address")),
     ("ip", Column::Network("address")),
     ("ipaddress", Column::Network("address")),
@@ -53,7 +54,8 @@ const COLUMNS: [(&str, Column<'_>); 19] = [
     ("seeds", Column::Seeds),
     ("token", Column::Token),
     ("acltoken", Column::Token),
-    ("wifipassword", Column::WifiPassword),
+    ("wifipassword", Column::WifiPassword(0)),
+    ("secondwifipassword", Column::WifiPassword(1)),
     ("key", Column::Key),
     ("site", Column::Site),
     ("remote", Column::Remote),
@@ -78,7 +80,7 @@ pub struct Board {
     pub cells: BTreeMap<String, String>,
     /// `None`: the one for all boards.
     pub token: Option<String>,
-    pub wifi_password: Option<String>,
+    pub wifi_passwords: [Option<String>; 2],
     /// Only devices that sleep have one.
     pub key: Option<String>,
     /// Its cell in the column `site`, which may have any text.
@@ -134,7 +136,7 @@ fn values<'a>(cells: &'a [Cell], columns: &[Option<Column<'_>>]) -> Result<(Vec<
     for (number, Cell { text, is_quoted }) in cells.iter().enumerate() {
         let refuse = |why: &str| Err(format!("column {}: {why}", number + 1));
         let column = columns.get(number).copied().flatten();
-        let is_wifi = matches!(column, Some(Column::Text("wifi") | Column::WifiPassword));
+        let is_wifi = matches!(column, Some(Column::Text("wifi" | "second_wifi") | Column::WifiPassword(_)));
         let value = if is_wifi && *is_quoted { text } else { text.trim() };
         if !matches!(column, None | Some(Column::Meta(_) | Column::Site)) && value.contains(char::is_control) {
             return refuse("the cell has a line break or another control character");
@@ -181,11 +183,11 @@ fn columns<'a>(names: &[&'a str]) -> Result<Vec<Option<Column<'a>>>, String> {
 fn board(record: &[&str], columns: &[Option<Column<'_>>], mut settings: Map<String, Value>) -> Result<Board, String> {
     if let Some(cell) = record.iter().skip(columns.len()).find(|cell| !cell.is_empty()) {
         // It may be the rest of a password with a separator.
-        let is_secret = |column: &Column<'_>| matches!(column, Column::Token | Column::WifiPassword | Column::Key);
+        let is_secret = |column: &Column<'_>| matches!(column, Column::Token | Column::WifiPassword(_) | Column::Key);
         let cell = if columns.iter().flatten().any(is_secret) { "a cell".to_owned() } else { format!("{cell:?}") };
         return Err(format!("{cell} has no column. Put a text with a separator between quotes"));
     }
-    let (mut token, mut wifi_password, mut key) = (None, None, None);
+    let (mut token, mut wifi_passwords, mut key) = (None, [None, None], None);
     let (mut site, mut cells) = (None, BTreeMap::new());
     for (&cell, column) in record.iter().zip(columns).filter(|(cell, _)| !cell.is_empty()) {
         match column {
@@ -213,7 +215,7 @@ fn board(record: &[&str], columns: &[Option<Column<'_>>], mut settings: Map<Stri
                 settings.insert("seeds".to_owned(), json!(seeds));
             }
             Some(Column::Token) => token = Some(cell.to_owned()),
-            Some(Column::WifiPassword) => wifi_password = Some(cell.to_owned()),
+            Some(Column::WifiPassword(index)) => wifi_passwords[*index] = Some(cell.to_owned()),
             Some(Column::Key) => key = Some(cell.to_owned()),
             Some(Column::Site) => site = Some(cell.to_owned()),
         }
@@ -227,7 +229,7 @@ fn board(record: &[&str], columns: &[Option<Column<'_>>], mut settings: Map<Stri
     if name.contains(['/', '\\']) || name.starts_with('.') {
         return Err(format!("{name:?} cannot be the name of a file"));
     }
-    Ok(Board { line: 0, name, settings: Value::Object(settings).to_string(), cells, token, wifi_password, key, site })
+    Ok(Board { line: 0, name, settings: Value::Object(settings).to_string(), cells, token, wifi_passwords, key, site })
 }
 
 fn is_yes(cell: &str) -> Option<bool> {
@@ -315,9 +317,9 @@ mod tests {
         let text = "name,wifi,wifi_password\n\" a \",\"sky \",\" open \"\"sesame\"\n\nb, sky ,twelve hens\nc,sky, \n";
         let table = boards(text, json!({})).unwrap();
         let [a, b, c] = &table.boards[..] else { panic!("{table:?}") };
-        assert_eq!((a.name.as_str(), a.wifi_password.as_deref()), ("a", Some(" open \"sesame")));
+        assert_eq!((a.name.as_str(), a.wifi_passwords[0].as_deref()), ("a", Some(" open \"sesame")));
         assert!(a.settings.contains("\"sky \"") && b.settings.contains("\"sky\""), "{table:?}");
-        assert_eq!((&c.wifi_password, &table.trimmed[..]), (&None, &[4][..]));
+        assert_eq!((&c.wifi_passwords[0], &table.trimmed[..]), (&None, &[4][..]));
         let error = boards("name,wifi_password\na,open,sesame\n", json!({})).unwrap_err();
         assert!(error.contains("no column") && !error.contains("sesame"), "{error}");
     }
@@ -335,7 +337,7 @@ mod tests {
         let text = "name, \"wifi\", wifi_password, notes\nnorth, \"Home Net\" ,\t\"correct, horse\", 19\" rack\n";
         let table = boards(text, json!({})).unwrap();
         assert_eq!(table.boards[0].settings, json!({ "name": "north", "wifi": "Home Net" }).to_string());
-        assert_eq!((table.boards[0].wifi_password.as_deref(), table.trimmed.len()), (Some("correct, horse"), 0));
+        assert_eq!((table.boards[0].wifi_passwords[0].as_deref(), table.trimmed.len()), (Some("correct, horse"), 0));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::{
 };
 
 use agent_base::{name_case::same, peer::Version, text::one_line};
+use agent_core::agent::WIFI_KEY;
 use agent_devices as sleeping;
 use agent_health::{
     Awaited, Findings, Health, Item, ListingKind, NodeKind, ProblemKind,
@@ -87,7 +88,7 @@ const JOINING: &str = "joining";
 /// The width of the tables on a terminal.
 const WIDTH: usize = 100;
 /// The columns that give way there, in this order.
-const EXPENDABLE: [&str; 16] = [
+const EXPENDABLE: [&str; 17] = [
     "Keys",
     "Received/h",
     "Sent/h",
@@ -96,6 +97,7 @@ const EXPENDABLE: [&str; 16] = [
     "Firmware",
     "Reset",
     "Connection",
+    "Wi-Fi",
     "RSSI",
     "Uptime",
     "Board",
@@ -149,6 +151,9 @@ struct Device {
     /// How its everyday key and its emergency key begin.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     update_keys: Vec<String>,
+    /// The Wi-Fi network that it uses, if it reports one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wifi: Option<String>,
     /// The gateway that has heard it last, or its MQTT broker, if it is a device that sleeps.
     #[serde(skip_serializing_if = "Option::is_none")]
     gateway: Option<String>,
@@ -231,6 +236,7 @@ pub(crate) struct Entry {
     /// Its status, with the causes of a problem.
     pub health: String,
     pub release: Option<String>,
+    pub wifi: Option<String>,
 }
 
 /// Returns the entry of a board. `None`: the catalog lacks it.
@@ -238,7 +244,13 @@ pub(crate) fn entry(snapshot: &Snapshot, name: &str) -> Option<Entry> {
     let device = snapshot.with(devices).into_iter().find(|device| same(&device.node, name))?;
     let status = status_in_words(&device.status).to_owned();
     let health = if device.causes.is_empty() { status } else { format!("{status}: {}", device.causes.join("; ")) };
-    Some(Entry { model: device.board, address: device.address, health: one_line(&health), release: device.release })
+    Some(Entry {
+        model: device.board,
+        address: device.address,
+        health: one_line(&health),
+        release: device.release,
+        wifi: device.wifi,
+    })
 }
 
 /// Reads the wanted releases. The servers leave out those that the token may not read.
@@ -339,6 +351,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
         report: report.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         release: meta(RELEASE),
         update: meta(UPDATE),
+        wifi: meta(WIFI_KEY),
         update_keys: keys.map(|key| key.to_string()).collect(),
         within: gateway.as_ref().and(meta(sleeping::WITHIN)).and_then(|seconds| seconds.parse().ok()),
         gateway,
@@ -412,6 +425,8 @@ fn table(devices: &[&Device]) -> Rows {
     rows[0].extend(has_keys.then(|| "Keys".to_owned()));
     let has_remote = devices.iter().any(|device| device.remote.is_some());
     rows[0].extend(has_remote.then(|| "Connection".to_owned()));
+    let has_wifi = devices.iter().any(|device| device.wifi.is_some());
+    rows[0].extend(has_wifi.then(|| "Wi-Fi".to_owned()));
     for device in devices {
         let told = |name: &str| device.report.get(name).map_or("-", String::as_str);
         let Device { node, address, board, firmware, status, .. } = *device;
@@ -434,6 +449,7 @@ fn table(devices: &[&Device]) -> Rows {
             None => "gossip".to_owned(),
         };
         cells.extend(has_remote.then_some(connection));
+        cells.extend(has_wifi.then(|| device.wifi.clone().unwrap_or("-".to_owned())));
         rows.push(cells);
     }
     rows

@@ -3,9 +3,12 @@
 use std::{cell::Cell, collections::BTreeMap, path::Path};
 
 use agent_base::model::{AclToken, NodeInfo};
-use agent_core::wire::{
-    channel::Keys,
-    crypt::{Key, NONCE},
+use agent_core::{
+    agent::WIFI_KEY,
+    wire::{
+        channel::Keys,
+        crypt::{Key, NONCE},
+    },
 };
 use agent_embedded::{
     provision::{MoreSettings, Settings, format_of},
@@ -25,7 +28,8 @@ use crate::cli::{
     device::{
         cluster::{board_acls::is_unconfirmed, cluster_settings, nodes, remote},
         error::Error,
-        record::{access::Access, pending},
+        image::settings::has_second_wifi,
+        record::{access::Access, pending, wifi::IGNORES_SECOND},
     },
     health::Snapshot,
 };
@@ -49,10 +53,13 @@ impl Options {
         !self.replaces_key && !update_keys(image).iter().any(|own| own == self.key.public_key().as_ref())
     }
 
-    /// Checks that a board with this metadata could take the image.
-    pub fn check(&self, metadata: &Metadata, image: &[u8]) -> Result<(), &'static str> {
+    /// Checks that a board with this metadata could take the image. `wifi` is the network that it reports.
+    pub fn check(&self, metadata: &Metadata, wifi: Option<&str>, image: &[u8]) -> Result<(), String> {
+        if wifi.is_none() && has_second_wifi(image) {
+            return Err(IGNORES_SECOND.to_owned());
+        }
         check_format(metadata, image)?;
-        check_emergency_key(metadata, image, PublicKey::of(&self.key).id())
+        Ok(check_emergency_key(metadata, image, PublicKey::of(&self.key).id())?)
     }
 }
 
@@ -326,7 +333,10 @@ impl Configure<'_> {
             }
             // The rollout names a board that is not there.
             let Some(metadata) = find(node).and_then(|board| board.metadata) else { continue };
-            self.options.check(&metadata, bytes).map_err(|why| format!("{node} cannot take {path}: {why}"))?;
+            let wifi = nodes.get(node.as_str()).and_then(|node| node.meta.as_ref()?.get(WIFI_KEY));
+            self.options
+                .check(&metadata, wifi.map(String::as_str), bytes)
+                .map_err(|why| format!("{node} cannot take {path}: {why}"))?;
             if metadata.everyday_key.is_none() && update_keys(bytes).len() == 1 {
                 context.complain(&format!(
                     "Warning: {path} has one update key. If {node} has an emergency key now, it loses it"
@@ -366,13 +376,18 @@ impl Configure<'_> {
 }
 
 /// Checks that the firmware in both slots of a board reads the image.
-pub fn check_format(metadata: &Metadata, image: &[u8]) -> Result<(), &'static str> {
+pub fn check_format(metadata: &Metadata, image: &[u8]) -> Result<(), String> {
+    let version = if has_second_wifi(image) { "0.5" } else { "0.2" };
     match metadata.settings_format {
         accepted if format_of(image) <= Some(accepted.unwrap_or(BASE_FORMAT)) => Ok(()),
-        Some(_) => Err("the firmware in one of its slots cannot read these settings. Sign firmware of Lictor 0.2 or \
-                 later with a new number, and run `device update` once more"),
-        None => Err("its firmware cannot read these settings. Run `device update` with two releases of firmware \
-                     with Lictor 0.2 or later, so that both of its slots have it"),
+        Some(_) => Err(format!(
+            "the firmware in one of its slots cannot read these settings. Sign firmware of Lictor {version} or \
+                 later with a new number, and run `device update` once more"
+        )),
+        None => Err(format!(
+            "its firmware cannot read these settings. Run `device update` with two releases of firmware \
+                     with Lictor {version} or later, so that both of its slots have it"
+        )),
     }
 }
 
@@ -426,16 +441,16 @@ mod tests {
             (more.update_keys, more.require_channel) = (&[[1; 32]], require_channel);
             let mut image = [0; 1024];
             settings.encode_with(&more, &mut image).unwrap();
-            check_format(&meta, &image).err().or(loss(&meta, &image))
+            check_format(&meta, &image).err().or(loss(&meta, &image).map(str::to_owned))
         };
         assert_eq!(judge(&[], "", false), None);
         assert!(judge(&[], "secret", true).unwrap().contains("two releases"));
         assert!(judge(&[(SETTINGS_FORMAT, "6")], "secret", true).unwrap().contains("once more"));
         let provisioned = [(SETTINGS_FORMAT, "7"), (SECURED_BY, "channel")];
         assert_eq!(judge(&provisioned, "secret", true), None);
-        assert_eq!(judge(&provisioned, "secret", false), Some("setting require_channel"));
+        assert_eq!(judge(&provisioned, "secret", false).as_deref(), Some("setting require_channel"));
         assert_eq!(judge(&[(SECURED_BY, "token")], "secret", false), None);
-        assert_eq!(judge(&[(SECURED_BY, "token")], "", false), Some("token"));
+        assert_eq!(judge(&[(SECURED_BY, "token")], "", false).as_deref(), Some("token"));
     }
 
     #[test]

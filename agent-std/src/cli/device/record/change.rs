@@ -95,9 +95,9 @@ impl Change {
     }
 
     fn pending(&self, stage: Stage) -> Option<Pending> {
-        let Record { settings, wifi_password, seeds, .. } = self.planned.clone();
+        let Record { settings, wifi_passwords, seeds, .. } = self.planned.clone();
         let (image, with_earlier) = (self.hash.clone(), self.with_earlier.clone());
-        Some(Pending { settings: settings?, wifi_password, seeds, image, stage, with_earlier })
+        Some(Pending { settings: settings?, wifi_passwords, seeds, image, stage, with_earlier })
     }
 
     /// For a repeated addition of the same hardware, whose node and member need not make room for it.
@@ -330,12 +330,12 @@ impl Registry {
 
 impl Record {
     fn has_settings_of(&self, other: &Record) -> bool {
-        self.current_settings() == other.current_settings() && self.wifi_password == other.wifi_password
+        self.current_settings() == other.current_settings() && self.wifi_passwords == other.wifi_passwords
     }
 
     fn copy_settings(&mut self, from: &Record) {
         self.settings.clone_from(&from.settings);
-        self.wifi_password.clone_from(&from.wifi_password);
+        self.wifi_passwords.clone_from(&from.wifi_passwords);
         self.seeds.clone_from(&from.seeds);
         self.has_outdated_settings = from.has_outdated_settings;
         self.hardware.clone_from(&from.hardware);

@@ -28,6 +28,8 @@ pub struct Edit {
     pub has_pending: bool,
     /// An image of the board, whose settings replace all others.
     pub image: Option<Image>,
+    /// The name of a Wi-Fi network to remove.
+    pub remove_wifi: Option<String>,
     /// Fields that get their defaults, or `node_meta.KEY`.
     pub unset: Vec<String>,
     /// The fields of a JSON file, or of a table's row. An object only changes the keys that it has, unless it is empty.
@@ -37,6 +39,8 @@ pub struct Edit {
     pub advertise: Option<String>,
     pub wifi: Option<String>,
     pub wifi_password: Option<String>,
+    pub second_wifi: Option<String>,
+    pub second_wifi_password: Option<String>,
     /// Public keys, or [`NO_KEY`], or the word for the cluster's key.
     pub update_keys: Vec<String>,
     pub node_meta: Vec<(String, String)>,
@@ -62,9 +66,13 @@ impl Edit {
 
     /// Whether anything is named that the board itself must get.
     pub fn names_settings(&self) -> bool {
-        let texts = [&self.origin, &self.heartbeat, &self.advertise, &self.wifi, &self.wifi_password];
+        let texts = [&self.origin, &self.heartbeat, &self.advertise, &self.remove_wifi];
         let has_lists = !self.unset.is_empty() || !self.update_keys.is_empty() || !self.node_meta.is_empty();
-        texts.iter().any(|text| text.is_some()) || has_lists || self.remote.is_some() || self.has_pending
+        texts.iter().any(|text| text.is_some())
+            || has_lists
+            || self.names_wifi()
+            || self.remote.is_some()
+            || self.has_pending
     }
 
     /// Whether it says which update keys the board is to have.
@@ -82,6 +90,7 @@ impl Edit {
     pub fn flag_for(&self, name: &str) -> Option<String> {
         match name {
             "wifi" => self.wifi.clone(),
+            "second_wifi" => self.second_wifi.clone(),
             "remote" => self.remote.map(|is_remote| is_remote.to_string()),
             "heartbeat" => self.heartbeat.clone(),
             "update_keys" => (!self.update_keys.is_empty()).then(|| self.update_keys.join(",")),
@@ -133,13 +142,21 @@ impl Edit {
         }
     }
 
-    /// Returns what concerns one board of several. It may be on Ethernet, and an earlier run may have removed a key of it.
+    /// Returns what concerns one board of several. It may be on Ethernet, and an earlier run may have removed a key or a network.
     pub fn for_one_of_many(&self, context: &mut Context<'_>, record: &Record) -> Edit {
         let mut edit = self.clone();
         let Some(settings) = record.current_settings() else { return edit };
-        if settings.wifi.is_empty() && (edit.wifi.is_some() || edit.wifi_password.is_some()) {
+        if settings.wifi.is_empty() && edit.names_wifi() {
             context.say(&format!("{} has no Wi-Fi network, and gets none", record.name));
             (edit.wifi, edit.wifi_password) = (None, None);
+            (edit.second_wifi, edit.second_wifi_password) = (None, None);
+        }
+        let mut base = record.clone();
+        if self.has_pending {
+            base.start_from_pending();
+        }
+        if let Some(network) = edit.remove_wifi.take_if(|network| base.password_of(network).is_none()) {
+            context.say(&format!("{} has no Wi-Fi network {network:?} to remove", record.name));
         }
         let pending = if self.has_pending { record.pending_names() } else { Vec::new() };
         edit.unset.retain(|name| {
@@ -158,6 +175,9 @@ impl Edit {
         let mut before = before.clone();
         if let Some(is_remote) = self.mode() {
             before.convert(is_remote);
+        }
+        if let Some(network) = &self.remove_wifi {
+            before.remove_network(network)?;
         }
         let mut fields = json!(before);
         for name in &self.unset {
@@ -182,6 +202,7 @@ impl Edit {
         after.heartbeat = self.heartbeat.clone().or(after.heartbeat);
         after.advertise = self.advertise.clone().or(after.advertise);
         after.wifi = self.wifi.clone().unwrap_or(after.wifi);
+        after.second_wifi = self.second_wifi.clone().unwrap_or(after.second_wifi);
         if self.update_keys == [NO_KEY] {
             after.update_keys.clear();
         } else if !self.update_keys.is_empty() {
@@ -202,7 +223,7 @@ impl Edit {
 
     /// Returns the keys of the `changed` settings that its objects have left out, such as `network.dns`.
     pub fn kept_keys(&self, changed: &Input) -> Vec<String> {
-        let alone = Edit { unset: Vec::new(), ..self.clone() };
+        let alone = Edit { unset: Vec::new(), remove_wifi: None, ..self.clone() };
         let Ok(named) = alone.apply(&Input::default()) else { return Vec::new() };
         let (named, changed) = (json!(named), json!(changed));
         let mut kept = Vec::new();

@@ -23,6 +23,7 @@ pub(crate) mod seeds;
 pub(crate) mod store;
 pub(crate) mod take_over;
 pub(crate) mod values;
+pub(crate) mod wifi;
 
 use std::collections::BTreeSet;
 
@@ -33,6 +34,7 @@ use serde::{Deserialize, Serialize};
 use self::{
     pending::{Displaced, Pending},
     revision::Revision,
+    wifi::Passwords,
 };
 use super::{cable::model::Kind, image::settings::Input};
 
@@ -49,7 +51,8 @@ pub struct Record {
     /// What the board has confirmed, or its newest image until it has first joined. An image also gets the cluster's current
     /// gossip keys, and its seeds if there are none here. `None`: another computer or an older version has made them.
     pub settings: Option<Input>,
-    pub wifi_password: String,
+    #[serde(rename = "wifi_password")]
+    pub wifi_passwords: Passwords,
     /// The seeds that the board has got with these settings. They are empty if that is unknown.
     #[serde(default)]
     pub seeds: Vec<String>,

@@ -19,6 +19,7 @@ use super::{
     store::Store,
     take_over::Image,
     values::{Values, short_hash},
+    wifi::Passwords,
 };
 use crate::cli::device::{cluster::nodes::Nodes, error::Error, image::settings::Input};
 
@@ -27,7 +28,8 @@ use crate::cli::device::{cluster::nodes::Nodes, error::Error, image::settings::I
 #[serde(deny_unknown_fields)]
 pub struct Pending {
     pub settings: Input,
-    pub wifi_password: String,
+    #[serde(rename = "wifi_password")]
+    pub wifi_passwords: Passwords,
     /// The seeds in the image.
     pub seeds: Vec<String>,
     /// The [hash](super::values::short_hash) of the image.
@@ -42,7 +44,8 @@ pub struct Pending {
 #[serde(deny_unknown_fields)]
 pub struct Draft {
     pub settings: Input,
-    pub wifi_password: String,
+    #[serde(rename = "wifi_password")]
+    pub wifi_passwords: Passwords,
 }
 
 /// The settings that a later image has replaced before the board first joined. It may have been flashed with them all the same.
@@ -80,13 +83,13 @@ impl Pending {
     }
 
     fn image_values(&self) -> Values {
-        Values::new(&self.settings, &self.wifi_password)
+        Values::new(&self.settings, &self.wifi_passwords)
     }
 }
 
 impl Draft {
     fn values(&self) -> Values {
-        Values::new(&self.settings, &self.wifi_password)
+        Values::new(&self.settings, &self.wifi_passwords)
     }
 }
 
@@ -107,9 +110,9 @@ impl Record {
         let mut base = self.clone();
         base.start_from_pending();
         let earlier = base.settings?;
-        let settings = edit.apply(&earlier).unwrap_or(earlier);
-        let password = edit.wifi_password.clone().unwrap_or(base.wifi_password);
-        let draft = Draft { wifi_password: if settings.wifi.is_empty() { String::new() } else { password }, settings };
+        let settings = edit.apply(&earlier).unwrap_or_else(|_| earlier.clone());
+        let passwords = edit.passwords(&earlier, &base.wifi_passwords, &settings).unwrap_or(base.wifi_passwords);
+        let draft = Draft { settings, wifi_passwords: passwords };
         let mut names = self.pending_names();
         let differences = draft.values().differences(&planned.values());
         names.retain(|name| differences.contains(name));
@@ -142,7 +145,7 @@ impl Record {
     pub(super) fn confirm_newest(&mut self) {
         let image = self.pending.as_ref().filter(|_| !self.changed_by_image().is_empty()).map(|it| it.image.clone());
         let displaced = image.zip(self.current_settings().cloned()).map(|(by, settings)| {
-            let draft = Draft { settings, wifi_password: self.wifi_password.clone() };
+            let draft = Draft { settings, wifi_passwords: self.wifi_passwords.clone() };
             Displaced { draft, seeds: self.seeds.clone(), by }
         });
         let displaced = displaced.or(self.displaced.take());
@@ -159,7 +162,7 @@ impl Record {
         };
         self.pending = Some(Pending {
             settings,
-            wifi_password: self.wifi_password.clone(),
+            wifi_passwords: self.wifi_passwords.clone(),
             seeds: self.seeds.clone(),
             image: by,
             stage: Stage::Written,
@@ -189,19 +192,19 @@ impl Record {
 
     /// Replaces the settings by all that is pending, as the base of a change.
     pub fn start_from_pending(&mut self) {
-        let Some(Pending { settings, wifi_password, seeds, with_earlier, .. }) = self.pending.take() else { return };
-        self.take_draft(with_earlier.unwrap_or(Draft { settings, wifi_password }), seeds);
+        let Some(Pending { settings, wifi_passwords, seeds, with_earlier, .. }) = self.pending.take() else { return };
+        self.take_draft(with_earlier.unwrap_or(Draft { settings, wifi_passwords }), seeds);
     }
 
     /// Replaces the settings by those of the pending image, if there is one.
     fn take_pending(&mut self) {
-        let Some(Pending { settings, wifi_password, seeds, .. }) = self.pending.take() else { return };
-        self.take_draft(Draft { settings, wifi_password }, seeds);
+        let Some(Pending { settings, wifi_passwords, seeds, .. }) = self.pending.take() else { return };
+        self.take_draft(Draft { settings, wifi_passwords }, seeds);
     }
 
     fn take_draft(&mut self, draft: Draft, seeds: Vec<String>) {
         self.settings = Some(draft.settings);
-        self.wifi_password = draft.wifi_password;
+        self.wifi_passwords = draft.wifi_passwords;
         self.seeds = seeds;
         self.has_outdated_settings = false;
         self.displaced = None;
@@ -242,7 +245,7 @@ impl Board {
         }
         let earlier = record.pending_names();
         if let Some(pending) = &mut record.pending {
-            let rejected = Values::new(&image.settings, &image.wifi_password);
+            let rejected = Values::new(&image.settings, &image.wifi_passwords);
             // An image also has the cluster's defaults, so only the values that the earlier file was about are compared.
             pending
                 .with_earlier

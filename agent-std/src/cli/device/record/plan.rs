@@ -13,6 +13,7 @@ use super::{
     registry::{Board, Registry, Standing},
     take_over::Image,
     values::short_hash,
+    wifi::Passwords,
 };
 use crate::cli::{
     context::Context,
@@ -92,7 +93,7 @@ impl Registry {
         if edit.has_pending {
             board.record.start_from_pending();
         }
-        let former_wifi = board.record.settings.as_ref().map(|settings| settings.wifi.clone());
+        let former_networks: Vec<String> = board.record.networks().map(str::to_owned).collect();
         if let Some(image) = &edit.image {
             self.take_settings(&mut board.record, image)?;
         }
@@ -105,7 +106,7 @@ impl Registry {
             // Outdated settings may even be those of another customer's board with this name.
             let is_remote = matches!(remote::status(&self.access.client, name), Ok(Some(_)));
             record.settings.insert(Input::default()).convert(is_remote);
-            record.wifi_password.clear();
+            record.wifi_passwords = Passwords::default();
         } else if before.state == State::Changing {
             context.complain(&format!("Warning: the last change of {name} has not ended. Its settings are a part of this one, but a new site is not"));
         }
@@ -121,9 +122,9 @@ impl Registry {
         for key in record.settings.iter().flat_map(|settings| edit.kept_keys(settings)) {
             context.say(&format!("{name} keeps {key}, unless `device set -unset={key}` removes it"));
         }
-        let has_other_network = former_wifi.zip(record.settings.as_ref()).is_some_and(|(old, new)| old != new.wifi);
-        if has_other_network && edit.wifi_password.is_none() && edit.image.is_none() && !record.wifi_password.is_empty()
-        {
+        let has_other_network = record.settings.as_ref().is_some_and(|new| !former_networks.contains(&new.wifi));
+        let names_password = edit.wifi_password.is_some() || edit.image.is_some();
+        if has_other_network && !names_password && !record.wifi_passwords.first.is_empty() {
             context.complain(
                 "Warning: the Wi-Fi password stays. -wifi-password-file changes it, and is empty for an open network",
             );
@@ -142,6 +143,7 @@ impl Registry {
         if let Some(names) = left_out {
             warn_of_pending(context, &before, &names);
         }
+        self.warn_of_lost_network(context, &before, record);
         self.check_site(&board)?;
         self.defaults()?.warn_of_servers(context)?;
         let planned = Record { pending: None, ..std::mem::replace(&mut board.record, before.clone()) };
@@ -240,11 +242,7 @@ impl Registry {
         }
         settings.name.clone_from(&record.name);
         self.check_conflicts(&settings).map_err(|why| edit.invalid(why))?;
-        match &edit.wifi_password {
-            Some(password) => record.wifi_password.clone_from(password),
-            None if settings.wifi.is_empty() => record.wifi_password.clear(),
-            None => {}
-        }
+        record.wifi_passwords = edit.passwords(&before, &record.wifi_passwords, &settings)?;
         record.site = edit.site.or(record.site.take());
 
         let defaults = self.defaults()?;
@@ -254,7 +252,8 @@ impl Registry {
             site::record(&mut whole.node_meta, site).map_err(|why| edit.invalid(why))?;
             settings.node_meta.remove(META);
         }
-        let image = whole.image(Secrets { keys: &keys, token: secret, wifi: &record.wifi_password });
+        let Passwords { first, second } = &record.wifi_passwords;
+        let image = whole.image(Secrets { keys: &keys, token: secret, wifi: first, second_wifi: second });
         let image = image.map_err(|why| match edit.kept_keys(&settings).join(", ") {
             kept if kept.is_empty() => edit.invalid(why),
             kept => edit.invalid(format!("{why}. These stay, unless `device set -unset` removes them: {kept}")),

@@ -9,6 +9,7 @@ use super::{
     Record, State, key_id,
     registry::{Board, Registry, Standing},
     values::short_hash,
+    wifi::Passwords,
 };
 use crate::cli::{
     cluster::folder::{self, BOARD_IMAGE},
@@ -33,7 +34,7 @@ pub struct Image {
     pub secret: String,
     pub site: Recorded,
     pub settings: Input,
-    pub(super) wifi_password: String,
+    pub(super) wifi_passwords: Passwords,
     /// The seeds that a board has with it, also if the settings leave them to the cluster.
     pub(super) seeds: Vec<String>,
 }
@@ -67,7 +68,10 @@ impl Image {
             site,
             seeds: settings.seeds.clone(),
             settings,
-            wifi_password: decoded.wifi.password.to_owned(),
+            wifi_passwords: Passwords {
+                first: decoded.wifi.password.to_owned(),
+                second: more.second_wifi.password.to_owned(),
+            },
         }))
     }
 
@@ -234,11 +238,11 @@ impl Registry {
         }
         let before = record.settings.as_ref().map(Needs::of_settings).unwrap_or_default();
         record.allow(Needs::default(), before, Needs::of_settings(&settings));
-        if record.current_settings() != Some(&settings) || record.wifi_password != image.wifi_password {
+        if record.current_settings() != Some(&settings) || record.wifi_passwords != image.wifi_passwords {
             record.revision.settings = Some(record.revision.advance());
         }
         record.settings = Some(settings);
-        record.wifi_password.clone_from(&image.wifi_password);
+        record.wifi_passwords.clone_from(&image.wifi_passwords);
         record.seeds.clone_from(&image.seeds);
         record.has_outdated_settings = false;
         record.pending = None;
@@ -285,7 +289,7 @@ mod tests {
 
     #[test]
     fn the_settings_of_an_image_make_the_same_image() {
-        let common = r#""name": "Pump", "require_channel": true, "wifi": "barn", "seeds": ["10.0.0.1:8304"]"#;
+        let common = r#""name": "Pump", "require_channel": true, "wifi": "barn", "second_wifi": "stable", "seeds": ["10.0.0.1:8304"]"#;
         for more in [
             r#""remote": true, "heartbeat": "2m", "advertise": "10.0.0.7", "country": "DE", "node_meta": {"room": "attic"}"#,
             r#""ports": {"gossip": 1, "dns": 2}, "network": {"address": "10.0.0.7/24"}, "low_bandwidth": true"#,
@@ -293,10 +297,20 @@ mod tests {
                {"id": "web", "name": "Web", "http": "http://10.0.0.1/", "interval": "1m"}]}, {"name": "bell"}],
                "checks": [{"name": "probe", "args": ["0"], "interval": "5s"}, {"name": "t", "tcp": "10.0.0.1:1", "interval": "5s"}]"#,
         ] {
-            let secrets = Secrets { keys: "", token: "8c9f7b3e-0000-4000-8000-000000000007", wifi: "twelve hens" };
+            let secrets = Secrets {
+                keys: "",
+                token: "8c9f7b3e-0000-4000-8000-000000000007",
+                wifi: "twelve hens",
+                second_wifi: "seven goats",
+            };
             let bytes = Input::parse(&format!("{{{common}, {more}}}")).unwrap().image(secrets).unwrap();
             let image = Image::decode("pump.img", &bytes).unwrap().unwrap();
-            assert_eq!(image.settings.image(Secrets { wifi: &image.wifi_password, ..secrets }), Ok(bytes), "{more}");
+            let Passwords { first, second } = &image.wifi_passwords;
+            assert_eq!(
+                image.settings.image(Secrets { wifi: first, second_wifi: second, ..secrets }),
+                Ok(bytes),
+                "{more}"
+            );
         }
     }
 }

@@ -6,24 +6,26 @@ use agent_base::text::hex;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::{Record, edit::Edit, keys::KEY};
+use super::{Record, edit::Edit, keys::KEY, wifi::Passwords};
 use crate::cli::device::image::{settings::Input, site::Wanted};
 
-/// The name of the only secret value.
-pub const PASSWORD: &str = "wifi_password";
+/// The names of the only secret values: the passwords of the first and the second Wi-Fi network.
+pub const PASSWORDS: [&str; 2] = ["wifi_password", "second_wifi_password"];
+/// The names of the values with those networks.
+const NETWORKS: [&str; 2] = ["wifi", "second_wifi"];
 const SITE: &str = "site";
-pub const WIFI: &str = "wifi";
 /// Stands for all sites in the replaced values. No site can have this name.
 const ANY_SITE: &str = "*";
 
-/// Texts by names such as `wifi` or `node_meta.room`. They include the password, so there is no `Debug`.
+/// Texts by names such as `wifi` or `node_meta.room`. They include the passwords, so there is no `Debug`.
 #[derive(Default, PartialEq)]
 pub struct Values(BTreeMap<String, String>);
 
 impl Values {
-    pub fn new(settings: &Input, wifi_password: &str) -> Self {
+    pub fn new(settings: &Input, passwords: &Passwords) -> Self {
         let mut values = json!(settings).as_object().map(Values::of_fields).unwrap_or_default();
-        values.0.insert(PASSWORD.to_owned(), wifi_password.to_owned());
+        values.0.insert(PASSWORDS[0].to_owned(), passwords.first.clone());
+        values.0.insert(PASSWORDS[1].to_owned(), passwords.second.clone());
         values
     }
 
@@ -59,15 +61,15 @@ impl Values {
 impl Record {
     /// Returns the values of its settings.
     pub fn values(&self) -> Values {
-        self.settings.as_ref().map(|settings| Values::new(settings, &self.wifi_password)).unwrap_or_default()
+        self.settings.as_ref().map(|settings| Values::new(settings, &self.wifi_passwords)).unwrap_or_default()
     }
 
     /// Removes from the row of a table what a later command has replaced, and returns the names of that. The row consists of
-    /// the fields of `edit`, and of the cells `password` and `site`.
+    /// the fields of `edit`, and of the cells `passwords` and `site`.
     pub fn drop_replaced(
         &self,
         edit: &mut Edit,
-        password: &mut Option<String>,
+        passwords: &mut [Option<String>; 2],
         site: &mut Option<String>,
     ) -> Vec<String> {
         let row = Values::of_fields(&edit.fields);
@@ -78,13 +80,17 @@ impl Record {
                 dropped.push(name.clone());
             }
         }
-        // Another network may have the password of a former one.
-        let stays_in_network = ["", self.values().get(WIFI)].contains(&edit.wifi.as_deref().unwrap_or(row.get(WIFI)));
-        let is_of_former_network = dropped.iter().any(|name| name == WIFI);
-        let is_former =
-            |cell: &mut String| is_of_former_network || stays_in_network && self.is_outdated(PASSWORD, cell);
-        if edit.wifi_password.is_none() && password.take_if(is_former).is_some() {
-            dropped.push(PASSWORD.to_owned());
+        for (index, flag) in [&edit.wifi_password, &edit.second_wifi_password].into_iter().enumerate() {
+            let (network, password) = (NETWORKS[index], PASSWORDS[index]);
+            // Another network may have the password of a former one.
+            let named = edit.flag_for(network).unwrap_or_else(|| row.get(network).to_owned());
+            let stays_in_network = named.is_empty() || named == self.values().get(network);
+            let is_of_former_network = dropped.iter().any(|name| name == network);
+            let is_former =
+                |cell: &mut String| is_of_former_network || stays_in_network && self.is_outdated(password, cell);
+            if flag.is_none() && passwords[index].take_if(is_former).is_some() {
+                dropped.push(password.to_owned());
+            }
         }
         let is_former = |cell: &mut String| {
             let cell = cell.to_ascii_lowercase();

@@ -211,8 +211,8 @@ fn plan_change(
         base.start_from_pending();
     }
     // In this command, another network without a password is open.
-    if !named.wifi.is_empty() && base.settings.as_ref().is_some_and(|settings| settings.wifi != named.wifi) {
-        if intent != Intent::Add && edit.wifi_password.is_none() && !base.wifi_password.is_empty() {
+    if !named.wifi.is_empty() && base.settings.is_some() && base.password_of(&named.wifi).is_none() {
+        if intent != Intent::Add && edit.wifi_password.is_none() && !base.wifi_passwords.first.is_empty() {
             context.complain(&format!(
                 "Warning: {name} loses its Wi-Fi password. If the new network has one, pass -wifi-password-file"
             ));
@@ -243,9 +243,11 @@ fn warn_of_skipped(context: &mut Context<'_>, registry: &Registry, board: &Board
     if let Err(error) = record.check_stays(&edit.site) {
         context.complain(&format!("Warning: {origin}: {error}"));
     }
-    let Some(Ok(settings)) = record.current_settings().map(|settings| edit.apply(settings)) else { return };
-    let password = edit.wifi_password.as_deref().unwrap_or(&record.wifi_password);
-    let mut differences = Values::new(&settings, password).differences(&record.values());
+    let Some(before) = record.current_settings() else { return };
+    let Ok(settings) = edit.apply(before) else { return };
+    let known = &record.wifi_passwords;
+    let passwords = edit.passwords(before, known, &settings).unwrap_or_else(|_| known.clone());
+    let mut differences = Values::new(&settings, &passwords).differences(&record.values());
     // A word stands for the cluster's key.
     differences.retain(|name| name != "update_keys" || !edit.has_cluster_key());
     let mut allowed = record.clone();

@@ -14,7 +14,7 @@ use crate::cli::{
             settings::{Input, Secrets},
             table,
         },
-        record::{Record, edit::Edit, output},
+        record::{Record, edit::Edit, output, wifi::Passwords},
         sleeping::{records, report},
     },
     files::{self, Files},
@@ -37,7 +37,7 @@ pub struct SecretFiles<'a> {
     pub gossip_keys: Option<&'a str>,
     pub device_key: Option<&'a str>,
     pub token: Option<&'a str>,
-    /// Whether the Wi-Fi password has come from the standard input.
+    /// Whether a Wi-Fi password has come from the standard input.
     pub is_input_taken: bool,
 }
 
@@ -47,8 +47,8 @@ pub struct Row {
     pub edit: Edit,
     /// Its cell in the column `site`.
     pub site: Option<String>,
-    /// Its cell in the column `wifi_password`.
-    password: Option<String>,
+    /// Its cells in the columns `wifi_password` and `second_wifi_password`.
+    passwords: [Option<String>; 2],
     /// Whether it is a row of a table.
     pub is_of_table: bool,
     /// The gossip keys, or the key of a sleeping device, in base64.
@@ -78,7 +78,8 @@ impl Source<'_> {
                 return each(context, path, &bytes, common, row);
             }
             Source::Dialog => {
-                let answers = dialog::settings(context, row.secrets())?;
+                let wifi = row.edit.wifi_password.as_deref().unwrap_or_default();
+                let answers = dialog::settings(context, Secrets { wifi, ..row.secrets() })?;
                 row.edit.read_fields("the settings", &answers.settings)?;
                 row.edit.wifi_password = Some(answers.wifi);
                 row.keys = answers.keys;
@@ -147,16 +148,22 @@ impl Row {
 
     /// Removes what a later command has replaced in the board's `record`, and returns the names of that.
     pub fn drop_replaced(&mut self, record: &Record) -> Vec<String> {
-        record.drop_replaced(&mut self.edit, &mut self.password, &mut self.site)
+        record.drop_replaced(&mut self.edit, &mut self.passwords, &mut self.site)
     }
 
-    /// Returns its edit with the cells for the site and the password.
+    /// Returns its edit with the cells for the site and the passwords.
     pub fn whole_edit(&self) -> Result<Edit, Error> {
-        Ok(Edit {
-            site: self.edit.site.with_cell(self.site.as_deref()).map_err(|why| self.edit.invalid(why))?,
-            wifi_password: self.edit.wifi_password.clone().or(self.password.clone()),
+        let site = self.edit.site.with_cell(self.site.as_deref()).map_err(|why| self.edit.invalid(why))?;
+        Ok(Edit { site, ..self.edit_with_passwords() })
+    }
+
+    fn edit_with_passwords(&self) -> Edit {
+        let [first, second] = self.passwords.clone();
+        Edit {
+            wifi_password: self.edit.wifi_password.clone().or(first),
+            second_wifi_password: self.edit.second_wifi_password.clone().or(second),
             ..self.edit.clone()
-        })
+        }
     }
 
     /// Adds the file and the line to an error that has none.
@@ -176,6 +183,9 @@ impl Row {
             if !settings.node_meta.is_empty() {
                 return Err(self.edit.invalid("a sleeping device registers no node metadata: remove node_meta"));
             }
+            if !settings.second_wifi.is_empty() {
+                return Err(self.edit.invalid("a sleeping device has only one Wi-Fi network: remove second_wifi"));
+            }
             records::check_name(self.name()).map_err(|why| self.edit.invalid(why))?;
             // The padding keeps 32 characters of base64 from counting as the 32 bytes of a key.
             report::key(origin, format!("{:64}", self.keys).as_bytes())?;
@@ -186,14 +196,17 @@ impl Row {
             }
             context.complain(&format!("Warning: {origin} has no key, so it is a member and does not sleep"));
         }
-        let image = settings.image(self.secrets()).map_err(|why| self.edit.invalid(why))?;
+        let Passwords { first, second } =
+            self.edit_with_passwords().passwords(&Input::default(), &Passwords::default(), &settings)?;
+        let secrets = Secrets { wifi: &first, second_wifi: &second, ..self.secrets() };
+        let image = settings.image(secrets).map_err(|why| self.edit.invalid(why))?;
         output::warn(context, origin, &image, None);
         Ok(image)
     }
 
+    /// Returns its secrets without the Wi-Fi passwords.
     fn secrets(&self) -> Secrets<'_> {
-        let password = self.edit.wifi_password.as_deref().or(self.password.as_deref());
-        Secrets { keys: &self.keys, token: &self.token, wifi: password.unwrap_or_default() }
+        Secrets { keys: &self.keys, token: &self.token, ..Secrets::default() }
     }
 }
 
@@ -207,12 +220,15 @@ pub fn stand_alone(rows: &[Row]) -> bool {
 fn contradiction(base: &Row, board: &table::Board) -> Option<(&'static str, String)> {
     for (name, cell) in &board.cells {
         if base.edit.flag_for(name).is_some_and(|flag| flag != *cell) {
-            let flag = ["wifi", "remote", "heartbeat"].into_iter().find(|flag| flag == name).unwrap_or("node-meta");
+            let flags = ["wifi", "second-wifi", "remote", "heartbeat"];
+            let flag = flags.into_iter().find(|flag| *flag == name.replace('_', "-")).unwrap_or("node-meta");
             return Some((flag, name.replace("node_meta.", "meta.")));
         }
     }
+    let [first, second] = &board.wifi_passwords;
     let secrets = [
-        ("wifi-password-file", "wifi_password", base.edit.wifi_password.as_ref(), &board.wifi_password),
+        ("wifi-password-file", "wifi_password", base.edit.wifi_password.as_ref(), first),
+        ("second-wifi-password-file", "second_wifi_password", base.edit.second_wifi_password.as_ref(), second),
         ("token-file", "token", Some(&base.token).filter(|token| !token.is_empty()), &board.token),
         ("key-file", "key", Some(&base.keys).filter(|_| base.is_sleeping), &board.key),
     ];
@@ -257,7 +273,7 @@ fn each(
         let mut row = Row {
             edit: base.edit.clone(),
             site: board.site,
-            password: board.wifi_password,
+            passwords: board.wifi_passwords,
             is_of_table: true,
             is_sleeping: base.is_sleeping || board.key.is_some(),
             keys: board.key.unwrap_or_else(|| base.keys.clone()),

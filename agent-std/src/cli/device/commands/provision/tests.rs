@@ -50,6 +50,49 @@ fn a_device_that_sleeps_has_a_key_of_its_own() {
 }
 
 #[test]
+fn a_second_network_comes_from_the_table_or_flags_and_is_never_dropped() {
+    use agent_embedded::provision::{MoreSettings, Wifi, format_of};
+
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let provision =
+        |flags: &[&str], input| run_with(Product::Lictor, &[&["device", "provision"], flags].concat(), &[], input);
+    std::fs::write(
+        path("boards.csv"),
+        "name,wifi,Second Wi-Fi,second_wifi_password\na,barn,shed,seven goats\nb,barn,,\n",
+    )
+    .unwrap();
+    std::fs::write(path("board.json"), r#"{"name": "c", "wifi": "barn", "second_wifi": "shed"}"#).unwrap();
+    std::fs::write(path("door.key"), [9; 32]).unwrap();
+    let (each, all, one) =
+        (format!("-each={}", path("boards.csv")), format!("-out={}", path("")), format!("-out={}", path("c.img")));
+    let (file, key, password) =
+        (path("board.json"), format!("-key-file={}", path("door.key")), "-second-wifi-password-file=-");
+
+    for flags in [&[&*each, &all][..], &[&one, password, &file]] {
+        let ran = provision(flags, "seven goats\n");
+        assert_eq!((ran.code, ran.err.as_str()), (0, ""), "{ran:?}");
+    }
+    let [a, b, c] = ["a.img", "b.img", "c.img"].map(|name| std::fs::read(path(name)).unwrap());
+    for image in [a, c] {
+        assert_eq!(MoreSettings::decode(&image).unwrap().second_wifi, Wifi { name: "shed", password: "seven goats" });
+    }
+    assert_eq!(format_of(&b), Some(5));
+
+    for (flags, input, cause) in [
+        (&[&*one, &file][..], "", "pass the password of the second"),
+        (&[&one, password, &file], "goats", "second_wifi: the password"),
+        (&[&one, password, "-wifi-password-file=-", &file], "seven goats", "only one of the files"),
+        (&[&one, password, &key, &file], "seven goats", "a sleeping device has only one"),
+        (&[&each, &all, "-second-wifi=stable"], "", "-second-wifi contradicts the column second_wifi"),
+        (&[&each, &all, password], "eight goats", "contradicts the column second_wifi_password"),
+    ] {
+        let ran = provision(flags, input);
+        assert!(ran.code == 1 && ran.err.contains(cause) && !ran.err.contains("goats"), "{ran:?}");
+    }
+}
+
+#[test]
 fn node_metadata_comes_from_the_file_the_table_and_flags() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
