@@ -4,6 +4,8 @@ Standard output has the log. The emulator ends with its standard input, whose li
 
     name TEXT, password TEXT   set those of the access point
     unplug, plug               switch the access point off and on
+    uplink 0|1                 sets whether it passes frames on
+    second NAME<tab>PASSWORD   sets a second access point; without a name, it is off
     pin NUMBER 0|1             connects a pin with ground or the supply
     celsius DEGREES            sets the temperature of the chip
     power-cycle                cuts the power, and restores it
@@ -83,6 +85,11 @@ class Emulator:
                 board.access_point.password = password
             case [b"plug" | b"unplug" as word]:
                 board.access_point.is_on = word == b"plug"
+            case [b"uplink", level]:
+                board.access_point.has_uplink = level == b"1"
+            case [b"second", network]:
+                name, password = network.split(b"\t")
+                board.access_point.second = (name, password)
             case [b"pin", arguments]:
                 pin, level = map(int, arguments.split())
                 board.levels = board.levels & ~(1 << pin) | level << pin

@@ -113,7 +113,7 @@ class Radio:
         else:
             self.loss_due = min(self.loss_due, now + BEACON_TIMEOUT_SECONDS)
         while self.free_buffers and (frame := self.access_point.receive()):
-            if self._has_link():
+            if self._has_link() and self.access_point.passes_frames(self.ssid):
                 buffer = self.free_buffers.pop()
                 self.machine.write(buffer, frame)
                 self.calls.append(Call(self.on_frame, (buffer, len(frame), buffer)))
@@ -176,14 +176,14 @@ class Radio:
 
     def _obstacle(self) -> int | None:
         """Returns the reason for which the station cannot be on the network now."""
-        point = self.access_point
-        if not point.is_on or point.name != self.ssid:
+        password = self.access_point.password_of(self.ssid)
+        if password is None:
             return NOT_FOUND
-        if not point.password and self.weakest_security != OPEN:
+        if not password and self.weakest_security != OPEN:
             return BELOW_SECURITY_THRESHOLD
-        if point.password and not self.password:
+        if password and not self.password:
             return NO_COMPATIBLE_SECURITY
-        return None if point.password == self.password else HANDSHAKE_TIMEOUT
+        return None if password == self.password else HANDSHAKE_TIMEOUT
 
     def _has_link(self) -> bool:
         return self.is_joined and self._obstacle() is None
@@ -216,7 +216,7 @@ class Radio:
         if not self.is_joined:
             return NOT_CONNECTED
         is_delivered = self._has_link()
-        if is_delivered:
+        if is_delivered and self.access_point.passes_frames(self.ssid):
             self.access_point.send(self.machine.read(data, length))
         self.calls.append(Call(self.on_sent, (interface, 0, 0, int(is_delivered))))
         return 0

@@ -1,6 +1,6 @@
 // Emulates the Wi-Fi chip CYW43439 for firmware with the crate `cyw43`: its bus, the memory to which its own firmware is
-// loaded, and the messages that this firmware would exchange. There is one Wi-Fi network in reach. The chip accepts any
-// firmware, and none of it runs.
+// loaded, and the messages that this firmware would exchange. One or two Wi-Fi networks are in reach, on the same cable.
+// The chip accepts any firmware, and none of it runs.
 //
 // Nothing here knows how well a radio works: frames are sent and received without delay or loss.
 
@@ -79,13 +79,18 @@ export class Cyw43439 {
   /** What a command to join has set. */
   #wanted = { isOpen: true, password: '' };
   #inReach = true;
+  #second = { name: '', password: '' };
+  /** Whether the last command to join was for the second network. */
+  #isInSecond = false;
+  /** Whether the first network passes frames on. */
+  hasUplink = true;
   /** Events that have not been sent yet. */
   #events = [];
 
   /**
    * - `clock`: the emulation's.
    * - `mac`: the address that the chip has from its factory.
-   * - `network`: the `name` and the `password` of the network in reach.
+   * - `network`: the `name` and the `password` of the first network.
    * - `send`: gets each frame that leaves.
    * - `interrupt`: gets whether the chip asks for attention.
    */
@@ -123,11 +128,25 @@ export class Cyw43439 {
     this.isJoined = false;
   }
 
-  /** Whether the network is in reach. */
+  /** Whether the first network is in reach. */
   set hasLink(inReach) {
-    if (this.isJoined && !inReach) this.#happen([LOST], 0);
+    if (!inReach && !this.#isInSecond) this.#lose();
     this.#inReach = inReach;
-    this.isJoined &&= inReach;
+  }
+
+  /** The `name` and the `password` of the second network. Without a name, there is none. */
+  set second({ name, password }) {
+    if (this.#isInSecond && (name !== this.#second.name || password !== this.#second.password)) this.#lose();
+    this.#second = { name, password };
+  }
+
+  #lose() {
+    if (this.isJoined) this.#happen([LOST], 0);
+    this.isJoined = false;
+  }
+
+  get #passesFrames() {
+    return this.isJoined && (this.#isInSecond || this.hasUplink);
   }
 
   /**
@@ -225,7 +244,7 @@ export class Cyw43439 {
     this.sequence = sequence;
     const rest = frame.subarray(start, length);
     if (kind === COMMAND) this.#obey(rest);
-    else if (kind === DATA && this.isJoined) this.send(rest.slice(DATA_HEADER + 4 * rest[3]));
+    else if (kind === DATA && this.#passesFrames) this.send(rest.slice(DATA_HEADER + 4 * rest[3]));
     // A frame without content only tells how many more the board may send.
     if (((this.limit - sequence) & 0xff) <= CREDIT / 2) this.#push(DATA, []);
   }
@@ -258,18 +277,17 @@ export class Cyw43439 {
     else if (number === SET_WSEC) this.#wanted.isOpen = word === 0;
     else if (number === SET_WSEC_PMK) this.#wanted.password = text(data.subarray(4, 4 + (word & 0xffff)));
     else if (number === SET_SSID) this.#join(text(data.subarray(4, 4 + word)));
-    else if (number === DISASSOC && this.isJoined) {
-      this.isJoined = false;
-      this.#happen([LOST], 0);
-    }
+    else if (number === DISASSOC) this.#lose();
     this.#push(COMMAND, answer);
   }
 
   #join(name) {
     const { isOpen, password } = this.#wanted;
-    const { network } = this;
+    this.#isInSecond = name === this.#second.name;
+    const network = this.#isInSecond ? this.#second : this.network;
+    const isFound = this.#isInSecond || (this.#inReach && name === network.name);
     this.isJoined = false;
-    if (!this.#inReach || name !== network.name || isOpen !== !network.password) this.#happen([NO_NETWORK], SEARCH);
+    if (!isFound || isOpen !== !network.password) this.#happen([NO_NETWORK], SEARCH);
     else if (isOpen) this.#happen([FOUND, LINKED, ASSOCIATED, JOINED], SEARCH);
     else if (password !== network.password) this.#happen([FOUND, LINKED, WRONG_PASSWORD], SEARCH);
     else this.#happen([FOUND, LINKED, HAS_KEYS, ASSOCIATED, JOINED], SEARCH);
@@ -284,7 +302,7 @@ export class Cyw43439 {
   /** A frame arrives from the network. The chip drops it if it is for others or if there is no room. */
   receive(frame) {
     const isWanted = frame[0] & 1 || this.mac.every((byte, i) => byte === frame[i]);
-    if (!this.isJoined || !isWanted || this.frames.length >= ROOM) return;
+    if (!this.#passesFrames || !isWanted || this.frames.length >= ROOM) return;
     this.#push(DATA, [0x20, 0, 0, 0, ...frame]);
   }
 }

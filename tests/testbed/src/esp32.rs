@@ -152,6 +152,22 @@ impl Esp32 {
         self.send(&format!("password {password}"))
     }
 
+    /// Sets whether the first access point passes frames on. It takes the board either way.
+    ///
+    /// # Errors
+    /// When the emulator has ended.
+    pub fn set_uplink(&mut self, is_up: bool) -> Result<()> {
+        self.send(&format!("uplink {}", u8::from(is_up)))
+    }
+
+    /// Sets the network of a second access point on the same cable. An empty name switches it off.
+    ///
+    /// # Errors
+    /// When the emulator has ended.
+    pub fn set_second_network(&mut self, wifi: Wifi<'_>) -> Result<()> {
+        self.send(&format!("second {}\t{}", wifi.name, wifi.password))
+    }
+
     /// Connects a pin with ground, or with the supply if `is_high`. Pins are high at first.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use std::{
 };
 
 use agent_core::wire::crc;
-use agent_embedded::provision::{MAX_IMAGE, MoreSettings, Settings};
+use agent_embedded::provision::{MAX_IMAGE, MoreSettings, Settings, Wifi};
 
 use crate::{
     Result,
@@ -169,6 +169,22 @@ impl Pico {
     /// When the emulator has ended.
     pub fn set_link(&mut self, up: bool) -> Result<()> {
         self.tell(if up { "plug" } else { "unplug" })
+    }
+
+    /// Sets whether the first access point passes frames on. It takes the board either way.
+    ///
+    /// # Errors
+    /// When the emulator has ended.
+    pub fn set_uplink(&mut self, is_up: bool) -> Result<()> {
+        self.tell(&format!("uplink {}", u8::from(is_up)))
+    }
+
+    /// Sets the network of a second access point on the same cable. An empty name switches it off.
+    ///
+    /// # Errors
+    /// When the emulator has ended.
+    pub fn set_second_network(&mut self, wifi: Wifi<'_>) -> Result<()> {
+        self.tell(&format!("second {}\t{}", wifi.name, wifi.password))
     }
 
     /// Connects a pin with ground, or with the supply if `high` is true.

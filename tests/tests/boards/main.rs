@@ -76,6 +76,8 @@ mod templates;
 mod token_rotation;
 mod tutorial;
 #[cfg(feature = "long")]
+mod two_networks;
+#[cfg(feature = "long")]
 mod two_sites;
 #[cfg(feature = "long")]
 mod ui_actions;

@@ -154,6 +154,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "hardware", area: Boards, seconds: 700, alone: false, long: true },
     Module { name: "nucleo", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "templates", area: Boards, seconds: 2400, alone: false, long: true },
+    Module { name: "two_networks", area: Boards, seconds: 900, alone: false, long: true },
     // It waits for a heartbeat deadline.
     Module { name: "load_balancer", area: Boards, seconds: 240, alone: false, long: true },
     // It sends settings to an emulated Pico three times.
@@ -260,7 +261,7 @@ impl Module {
             "known_truth" => Some(1200),
             "hostile_load" | "mesh_proxy" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear"
             | "stale_health" => Some(600),
-            "alerts" | "c_library" | "qemu_hostile" | "sim_churn" => Some(300),
+            "alerts" | "c_library" | "esp_idf" | "qemu_hostile" | "sim_churn" => Some(300),
             "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations" | "systemd_unit"
             | "ui_states" => Some(100),
             "qemu_boot" | "ui_access" | "ui_acls" | "ui_history" | "ui_overview" => Some(60),
