@@ -125,6 +125,8 @@ async fn work(chip: Peripherals, seed: [u8; 32], entropy: [u8; 32], tls: Option<
     // The serial port that the board's probe connects to USB.
     let mut config = usart::Config::default();
     config.baudrate = 9600;
+    // The input floats while the probe has no power.
+    config.rx_pull = Pull::Up;
     let [sent, heard] = BUFFERS.take();
     let port = BufferedUart::new(chip.USART3, chip.PD9, chip.PD8, sent, heard, Irqs, config)
         .expect("the clocks below allow its speed");

@@ -111,6 +111,7 @@ async fn main(spawner: Spawner) {
     config.baudrate = 9600;
     let [sent, heard] = BUFFERS.take();
     let mut port = BufferedUart::new(chip.UART0, chip.PIN_0, chip.PIN_1, Irqs, sent, heard, config);
+    agent_rp2040::pull_up_serial_input(1);
     let settings = match settings::read(ota.settings_page()).and_then(radio::check) {
         Ok(settings) => settings,
         Err(why) => {

@@ -133,6 +133,7 @@ async fn main(spawner: Spawner) {
             let mut config = uart::Config::default();
             config.baudrate = 9600;
             let mut port = BufferedUart::new(chip.UART0, chip.PIN_0, chip.PIN_1, Irqs, sent, heard, config);
+            agent_rp2040::pull_up_serial_input(1);
             let hello = Hello { board: env!("CARGO_PKG_NAME"), firmware: env!("CARGO_PKG_VERSION"), mac, why };
             guard.feed_during(serial::serve(&mut port, ota.flash(), agent_rp2040::SETTINGS, &hello)).await;
             // The end of the last answer is still in the UART, and a reset would lose it.

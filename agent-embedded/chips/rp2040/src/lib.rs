@@ -44,6 +44,10 @@ const XIP: u32 = 0x1000_0000;
 const CHIP_RESET: *const u32 = 0x4006_4008 as _;
 const HAD_POR: u32 = 1 << 8;
 const HAD_RUN: u32 = 1 << 16;
+/// Writing to the word for a pin sets bits of its pad (RP2040 data sheet 2.1.2 and 2.19.6.3), such as these.
+const SET_PAD: *mut u32 = 0x4001_e004 as _;
+const PULL_UP: u32 = 1 << 3;
+const SCHMITT_TRIGGER: u32 = 1 << 1;
 /// The scratch register that shows whether firmware has run since then, and its value.
 const STARTED: (usize, u32) = (2, u32::from_le_bytes(*b"lict"));
 /// The first of the five scratch registers with the place of a panic. The boot ROM only uses them if register 4 has a magic
@@ -70,6 +74,17 @@ impl Rp2040 {
         // The second bit marks an address that no manufacturer has assigned.
         Ok([0x02, id[7], a, b, c, d])
     }
+}
+
+/// Pulls up the input pin of a serial port, so that it picks up no noise while nothing is connected. Call it after creating the
+/// port: embassy-rp 0.10 clears the pin's resistors and its Schmitt trigger, and has no setting for them.
+///
+/// # Panics
+/// When the chip has no pin with this number.
+pub fn pull_up_serial_input(pin: u8) {
+    assert!(pin < 30);
+    // SAFETY: the register exists, and the write changes no other bits.
+    unsafe { SET_PAD.add(pin.into()).write_volatile(PULL_UP | SCHMITT_TRIGGER) }
 }
 
 /// Returns random bytes from the ring oscillator. Each byte combines sixteen readings, because one reading is too similar to
