@@ -87,6 +87,8 @@ async fn main(spawner: Spawner) {
     let [seed, secret] = [(); 2].map(|()| entropy::draw(|out| generator.read(out)));
     drop((generator, noise));
 
+    #[cfg(feature = "xiao")]
+    agent_esp32::use_xiao_antenna(chip.GPIO3, chip.GPIO14);
     agent_esp32::reset_radio();
     let Ok((controller, interfaces)) = wifi::new(chip.WIFI, Default::default()) else {
         defmt::error!("no agent: the radio does not start; starting again");

@@ -37,6 +37,7 @@ Usage: cargo xtask firmware <action>
                    `--sleeper`: the example of docs/sleeping-devices.md;
                    `--remote`: the firmware without gossip of docs/reference/board-settings.md;
                    `--faulty`: for boards with OTA updates, firmware that tests can spoil;
+                   `--xiao`: for esp32-c6, with the antenna of a XIAO ESP32-C6;
                    `--c`: the library for C, only for this machine, into a folder like its archive;
                    `--c-for PROCESSOR FOLDER`: the same for one processor of the archive, such as cortex-m0, into FOLDER;
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder
@@ -61,6 +62,8 @@ pub const BUILT: &str = "LICTOR_FIRMWARE_IS_BUILT";
 const DOOR: &str = "default,door";
 /// The default features with `boards/shared/src/faults.rs`.
 const FAULTY: &str = "default,faulty";
+/// The default features, with the antenna of a XIAO ESP32-C6.
+const XIAO: &str = "default,xiao";
 /// Stands for the program `boards/lm3s6965evb/examples/sleeper.rs` in place of a set of features.
 const SLEEPER: &str = "sleeper";
 /// The same for `remote.rs`.
@@ -137,6 +140,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
                     Long("sleeper") => features = |_| Ok(SLEEPER.into()),
                     Long("remote") => features = |_| Ok(REMOTE.into()),
                     Long("faulty") => features = |_| Ok(FAULTY.into()),
+                    Long("xiao") => features = |_| Ok(XIAO.into()),
                     Long("weighed") => features = |board| Ok(product(board)?.into()),
                     other => return Err(other.unexpected().into()),
                 }
@@ -245,6 +249,8 @@ pub fn check_untested(with_others: bool) -> Result<()> {
         if name == "w5500-evb-pico" {
             // As `demo --ota` builds it.
             check.args(["--features", FAULTY]);
+        } else if name == "esp32-c6" {
+            check.args(["--features", XIAO]);
         }
         shell::step_quietly(&format!("firmware of {name} is checked"), &mut shell::with_priority(19, &check))?;
     }

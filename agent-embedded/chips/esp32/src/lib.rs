@@ -90,6 +90,16 @@ pub fn start_watchdog(rwdt: &mut Rwdt, seconds: u64) {
     }
 }
 
+/// Connects the built-in antenna of a Seeed Studio XIAO ESP32-C6. Without this, its radio only reaches a few metres.
+#[cfg(feature = "esp32c6")]
+pub fn use_xiao_antenna(power: esp_hal::peripherals::GPIO3<'static>, select: esp_hal::peripherals::GPIO14<'static>) {
+    use esp_hal::gpio::{Level, Output, OutputConfig};
+    // The antenna's switch has power while the first pin is low, and the second one is high for the U.FL socket. Both keep their
+    // level without their drivers.
+    Output::new(power, Level::Low, OutputConfig::default());
+    Output::new(select, Level::Low, OutputConfig::default());
+}
+
 /// Resets the radio of an ESP32-C6, which keeps running through a software reset or a core reset. It does nothing on an ESP32-C3.
 ///
 /// Call it before `esp_radio::wifi::new`, and before `software_reset` in a panic handler. A radio that is in use stops working.

@@ -36,7 +36,7 @@ pub struct Parts {
     pub chip: Chip,
     pub guard: Guard<Watchdog>,
     pub network: Network,
-    /// GPIO3. Do not take GPIO9: if that is low at a reset, the chip waits for a download and does not start.
+    /// GPIO1. Do not take GPIO9: if that is low at a reset, the chip waits for a download and does not start.
     pub door: Input<'static>,
 }
 
@@ -61,7 +61,8 @@ pub fn start() -> Parts {
     esp_rtos::start(TimerGroup::new(p.TIMG0).timer0, SoftwareInterruptControl::new(p.SW_INTERRUPT).software_interrupt0);
     let mut watchdog = Rtc::new(p.LPWR).rwdt;
     agent_esp32::start_watchdog(&mut watchdog, 30);
-    let door = Input::new(p.GPIO3, InputConfig::default().with_pull(Pull::Up));
+    // On a XIAO ESP32-C6, add `agent_esp32::use_xiao_antenna(p.GPIO3, p.GPIO14)`, or the radio only reaches a few metres.
+    let door = Input::new(p.GPIO1, InputConfig::default().with_pull(Pull::Up));
     Parts { chip, guard: Guard::for_wifi(Watchdog(watchdog)), network: Network(p.WIFI), door }
 }
 

@@ -26,8 +26,10 @@ agent_embedded::log_ring! { bytes: 260, section: ".noinit", code: __stext..__ste
 
 /// The promise to report again, in seconds.
 const WITHIN: u32 = 600;
-/// The device does not stay awake longer than this, whatever the radio does.
+/// The device does not try longer than this to report.
 const AWAKE: Duration = Duration::from_secs(15);
+/// After this time, the watchdog resets a device that is still awake. The start of the radio may hang, and no timer ends that.
+const WATCHDOG_SECS: u64 = AWAKE.as_secs() + 5;
 /// Where `lictor device flash` writes the settings: the device's name, key, network and fixed address.
 const SETTINGS: u32 = 0x3f_f000;
 
@@ -40,11 +42,13 @@ async fn main(spawner: Spawner) {
     static RESOURCES: StaticCell<StackResources<3>> = StaticCell::new();
 
     let chip = esp_hal::init(Default::default());
+    let mut rtc = Rtc::new(chip.LPWR);
+    agent_esp32::start_watchdog(&mut rtc.rwdt, WATCHDOG_SECS);
     esp_alloc::heap_allocator!(size: 100 * 1024);
     let interrupts = SoftwareInterruptControl::new(chip.SW_INTERRUPT);
     esp_rtos::start(TimerGroup::new(chip.TIMG0).timer0, interrupts.software_interrupt0);
     // The door connects this pin with ground. GPIO9 would not do: if that is low at a reset, the chip waits for a download.
-    let door = Input::new(chip.GPIO3, InputConfig::default().with_pull(Pull::Up));
+    let door = Input::new(chip.GPIO1, InputConfig::default().with_pull(Pull::Up));
     let (status, text) = if door.is_low() { (Status::Passing, "door=shut") } else { (Status::Critical, "door=open") };
 
     let mut page = [0; MAX_IMAGE];
@@ -55,6 +59,7 @@ async fn main(spawner: Spawner) {
     let memory = unsafe { (&raw const MEMORY).read() };
     let mut exchange = Exchange::new(device, memory, Report { status, within: WITHIN, text });
 
+    agent_esp32::reset_radio();
     let (radio, interfaces) = wifi::new(chip.WIFI, Default::default()).expect("the radio starts");
     let country = MoreSettings::decode(&page).unwrap_or_default().country;
     let mut radio = Station::new(radio, settings.wifi, country).expect("the settings have a Wi-Fi network");
@@ -69,7 +74,13 @@ async fn main(spawner: Spawner) {
     // SAFETY: as above.
     unsafe { (&raw mut MEMORY).write(exchange.memory) };
     drop(radio);
-    Rtc::new(chip.LPWR).sleep_deep(&[&TimerWakeupSource::new(core::time::Duration::from_secs(sleep.into()))])
+    sleep_for(rtc, sleep)
+}
+
+fn sleep_for(mut rtc: Rtc<'_>, seconds: u32) -> ! {
+    // The watchdog also runs during the sleep, and would end it.
+    rtc.rwdt.disable();
+    rtc.sleep_deep(&[&TimerWakeupSource::new(core::time::Duration::from_secs(seconds.into()))])
 }
 
 /// Joins the network. An access point that refuses the radio may accept another power.
@@ -118,7 +129,6 @@ async fn network(mut runner: Runner<'static, Interface<'static>>) -> ! {
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
     agent_embedded::crash::log_panic(info);
-    let hour = TimerWakeupSource::new(core::time::Duration::from_secs(3600));
     // SAFETY: nothing else runs any more.
-    Rtc::new(unsafe { esp_hal::peripherals::LPWR::steal() }).sleep_deep(&[&hour])
+    sleep_for(Rtc::new(unsafe { esp_hal::peripherals::LPWR::steal() }), 3600)
 }
