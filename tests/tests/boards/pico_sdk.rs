@@ -1,6 +1,6 @@
 //! The project of `docs/pico-sdk.md`, built with Debian's Pico SDK, on an emulated W5500-EVB-Pico.
 
-use std::{fs, path::PathBuf, process::Command, sync::LazyLock, time::Duration};
+use std::{fs, net::IpAddr, path::PathBuf, process::Command, sync::LazyLock, time::Duration};
 
 use agent_tests::{
     Result,
@@ -15,6 +15,10 @@ use agent_tests::{
     wait,
 };
 use serde_json::json;
+use smoltcp::{
+    phy::ChecksumCapabilities,
+    wire::{Icmpv4Packet, Icmpv4Repr, IpProtocol, Ipv4Packet, Ipv4Repr},
+};
 
 /// The host number of the gateway's router.
 const ROUTER: u8 = 126;
@@ -121,6 +125,38 @@ fn a_slow_main_loop_keeps_up_with_broadcasts() -> Result<()> {
     let _board = desk.add_kitchen()?;
     desk.thermo("kitchen").follows_its_key()?;
     broadcasts.stop()
+}
+
+/// Returns the bytes of an ICMP message.
+fn icmp(message: Icmpv4Repr<'_>) -> Vec<u8> {
+    let mut bytes = vec![0; message.buffer_len()];
+    message.emit(&mut Icmpv4Packet::new_unchecked(&mut bytes), &ChecksumCapabilities::default());
+    bytes
+}
+
+#[test]
+fn a_board_sends_its_name_with_dhcp_and_answers_ping() -> Result<()> {
+    const HOST_NAME_OPTION: &[u8] = b"\x0c\x07kitchen";
+    let desk = Desk::new(write_project()?)?;
+    let router = desk.cluster.router();
+    router.switch.start_recording();
+    let _board = desk.add_kitchen()?;
+    assert!(router.switch.has_carried(HOST_NAME_OPTION));
+
+    let (ident, seq_no, data) = (7, 1, b"are you there?");
+    let request = icmp(Icmpv4Repr::EchoRequest { ident, seq_no, data });
+    let IpAddr::V4(src_addr) = desk.cluster.network.address(ROUTER) else { return Err("the router has IPv6".into()) };
+    let (dst_addr, payload_len) = (router.address_of(NUMBER), request.len());
+    let header = Ipv4Repr { src_addr, dst_addr, next_header: IpProtocol::Icmp, payload_len, hop_limit: 64 };
+    let mut packet = [vec![0; header.buffer_len()], request].concat();
+    header.emit(&mut Ipv4Packet::new_unchecked(&mut packet), &ChecksumCapabilities::default());
+    let frame = [&[0xff; 6][..], &[2, 0, 0, 0, 0, 99], &[8, 0], &packet].concat();
+    let (_, neighbour) = router.switch.plug()?;
+    let reply = icmp(Icmpv4Repr::EchoReply { ident, seq_no, data });
+    wait::until("the answer to a ping", TIMEOUT, || {
+        neighbour.send(&frame)?;
+        wait::check(router.switch.has_carried(&reply), || "there is none".into())
+    })
 }
 
 #[test]
