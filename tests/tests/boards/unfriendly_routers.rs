@@ -27,14 +27,6 @@ use self::{
     site::{LIMIT, Scenario, Site, in_parallel},
 };
 
-/// Firmware that leaves out a part of the help, for its size.
-const WITHOUT_SEARCH_DOMAINS: &[Firmware] = &[];
-const WITHOUT_MULTICAST_DNS: &[Firmware] = &[];
-const WITHOUT_ROUTER_LISTS: &[Firmware] = &[];
-const WITHOUT_NEW_LEASE: &[Firmware] = &[];
-const WITHOUT_OUTAGE_REPORT: &[Firmware] = &[];
-const WITHOUT_SAVED_STATE: &[Firmware] = &[Firmware::WithoutGossip];
-
 /// A host number that no machine has.
 const DEAD_ROUTER: u8 = 250;
 /// A board reports an outage of 30 s, and asks for a new lease after 15 s. It needs some more to notice that the server is gone.
@@ -87,7 +79,7 @@ fn boards_get_along_with_several_faults_at_once() -> Result<()> {
         ..Plan::friendly()
     };
     let scenario = Scenario::new("several faults", plan.clone());
-    scenario.without(WITHOUT_SEARCH_DOMAINS).without(WITHOUT_ROUTER_LISTS).without(WITHOUT_NEW_LEASE).run(|site| {
+    scenario.run(|site| {
         set_mtu(site, 576);
         site.start_and_join()?;
         site.all_answer_ping()?;
@@ -147,9 +139,9 @@ fn some_addresses_of_the_name_are_dead() -> Result<()> {
 fn the_server_has_a_local_name() -> Result<()> {
     let short = |option| Plan { option, seed: "pi", ..Plan::friendly() };
     let scenarios = [
-        Scenario::new("option 15", short(Some(format!("option:domain-name,{DOMAIN}")))).without(WITHOUT_SEARCH_DOMAINS),
-        Scenario::new("option 119", short(search_list())).without(WITHOUT_SEARCH_DOMAINS),
-        Scenario::new("multicast DNS", Plan { seed: "pi.local", ..Plan::friendly() }).without(WITHOUT_MULTICAST_DNS),
+        Scenario::new("option 15", short(Some(format!("option:domain-name,{DOMAIN}")))),
+        Scenario::new("option 119", short(search_list())),
+        Scenario::new("multicast DNS", Plan { seed: "pi.local", ..Plan::friendly() }),
     ];
     in_parallel(scenarios, |scenario| {
         scenario.run(|site| {
@@ -166,7 +158,7 @@ fn the_lease_has_a_list_of_routers() -> Result<()> {
     let plan = |routers: [u8; 2]| Plan { routers: routers.to_vec(), ..Plan::friendly() };
     let scenarios =
         [("two routers", plan([ROUTER, SECOND_ROUTER])), ("dead first router", plan([DEAD_ROUTER, ROUTER]))];
-    in_parallel(scenarios, |(name, plan)| Scenario::new(name, plan).without(WITHOUT_ROUTER_LISTS).boards_join())
+    in_parallel(scenarios, |(name, plan)| Scenario::new(name, plan).boards_join())
 }
 
 /// dnsmasq refuses the next renewal, which is due after a minute.
@@ -185,7 +177,7 @@ fn the_renewal_of_the_lease_is_refused() -> Result<()> {
 #[test]
 #[ignore = "it waits until the boards ask for a new lease"]
 fn the_lease_has_moved_and_the_old_address_is_blocked() -> Result<()> {
-    Scenario::new("moved lease", Plan::friendly()).without(WITHOUT_NEW_LEASE).run(|site| {
+    Scenario::new("moved lease", Plan::friendly()).run(|site| {
         site.start_and_join()?;
         let plan = &site.lan.plan;
         site.lan.block(&format!("ip saddr {}-{}", plan.address(*plan.pool.start()), plan.address(*plan.pool.end())))?;
@@ -206,7 +198,7 @@ fn the_router_is_replaced_behind_a_switch() -> Result<()> {
         ("new router in the same subnet", Plan::friendly()),
     ];
     in_parallel(routers, |(name, plan)| {
-        Scenario::new(name, Plan::friendly()).without(WITHOUT_NEW_LEASE).run(|site| {
+        Scenario::new(name, Plan::friendly()).run(|site| {
             site.start_and_join()?;
             site.lan.replace_router(plan)?;
             site.pc.start_dhcp_client()?;
@@ -260,11 +252,11 @@ fn the_router_forgets_idle_connections() -> Result<()> {
     })
 }
 
-/// This asks more of boards than of the PC, which saves no address.
+/// This asks more of boards than of the PC, which saves no address. The firmware without gossip saves no state.
 #[test]
 #[ignore = "it waits for a DNS timeout"]
 fn boards_restart_while_no_name_server_answers() -> Result<()> {
-    Scenario::new("saved address", Plan::friendly()).without(WITHOUT_SAVED_STATE).run(|site| {
+    Scenario::new("saved address", Plan::friendly()).without(&[Firmware::WithoutGossip]).run(|site| {
         site.start_and_join()?;
         wait::until("the saved states", LIMIT, || site.boards.iter().try_for_each(Board::has_saved_the_server))?;
         site.restart_boards(|site| {
@@ -278,7 +270,7 @@ fn boards_restart_while_no_name_server_answers() -> Result<()> {
 #[test]
 #[ignore = "it waits for an outage"]
 fn boards_report_that_they_had_no_lease() -> Result<()> {
-    Scenario::new("no lease", Plan::friendly()).without(WITHOUT_OUTAGE_REPORT).run(|site| {
+    Scenario::new("no lease", Plan::friendly()).run(|site| {
         site.lan.stop_dhcp();
         site.start()?;
         none_joins(site, OUTAGE_AT_THE_START)?;
@@ -291,7 +283,7 @@ fn boards_report_that_they_had_no_lease() -> Result<()> {
 #[test]
 #[ignore = "it waits for an outage"]
 fn boards_report_that_they_had_no_dns() -> Result<()> {
-    Scenario::new("no DNS", Plan::friendly()).without(WITHOUT_OUTAGE_REPORT).run(|site| {
+    Scenario::new("no DNS", Plan::friendly()).run(|site| {
         site.lan.stop_dns();
         site.start()?;
         none_joins(site, OUTAGE)?;
@@ -304,7 +296,7 @@ fn boards_report_that_they_had_no_dns() -> Result<()> {
 #[test]
 #[ignore = "it waits for an outage"]
 fn boards_report_that_they_had_no_route() -> Result<()> {
-    Scenario::new("no route", Plan::friendly()).without(WITHOUT_OUTAGE_REPORT).run(|site| {
+    Scenario::new("no route", Plan::friendly()).run(|site| {
         site.start_and_join()?;
         site.lan.block("")?;
         wait::until("the loss of all boards", LIMIT, || {
