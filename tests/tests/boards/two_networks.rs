@@ -64,6 +64,8 @@ impl Board for Esp32 {
 
 fn start_site() -> Result<Site> {
     let site = Site::start(Cluster::secure().slow_boards(), NAME, &["temperature", "board", "pin"])?;
+    // A lease must outlast the loss of the uplink, as it does with a real router.
+    site.cluster.router().gateway.set_lease(Duration::from_secs(3600));
     fs::write(site.cluster.path("next"), NEXT.password)?;
     Ok(site)
 }
