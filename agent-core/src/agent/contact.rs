@@ -9,7 +9,7 @@ impl Agent<'_> {
         if let Some(gossip) = self.gossip() {
             // A server also stays alive while only other members reach it, because they relay our probes.
             let is_cut_off = self.sync_problem() == Some(SyncProblem::NoServer) && self.known_server().is_some();
-            return !is_cut_off && (gossip.hears_server)(&self.pool, self.now);
+            return (gossip.hears_server)(&self.pool, self.now) && (!is_cut_off || self.pool.is_leaving());
         }
         let is_refused = matches!(
             self.problem.latest,
