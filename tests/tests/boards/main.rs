@@ -84,5 +84,3 @@ mod ui_actions;
 #[cfg(feature = "long")]
 mod ui_boards;
 mod unfriendly_routers;
-#[cfg(feature = "long")]
-mod windows;

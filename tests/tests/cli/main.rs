@@ -39,3 +39,5 @@ mod ui_states;
 #[cfg(feature = "long")]
 mod ui_timelines;
 mod walkthrough;
+#[cfg(feature = "long")]
+mod windows;

@@ -218,7 +218,7 @@ pub const MODULES: &[Module] = &[
     module("unfriendly_routers", Boards, 60),
     module("walkthrough", Cli, 20),
     // It builds the program for Windows.
-    Module { name: "windows", area: Boards, seconds: 1200, alone: false, long: true },
+    Module { name: "windows", area: Cli, seconds: 1200, alone: false, long: true },
 ];
 
 /// The quick modules that need about a third of a processor or more. All others mostly wait.
