@@ -6,7 +6,7 @@ use core::task::Context;
 use embassy_net::driver::{Capabilities, Driver, HardwareAddress, LinkState, RxToken, TxToken};
 
 use crate::{
-    lease::{Lease, MESSAGE},
+    lease::{Lease, OWN_MESSAGE},
     neighbours::{ARP_LEN, Neighbours, OWN_LEN, Tenths, ask_instead},
     network,
 };
@@ -98,7 +98,7 @@ impl<D: Driver> Paced<D> {
     #[inline(never)] // keeps the frame off the caller's stack
     fn renew_lease(&mut self, cx: &mut Context<'_>) {
         if let Some(token) = self.driver.transmit(cx) {
-            let mut frame = [0; MESSAGE + 6];
+            let mut frame = [0; OWN_MESSAGE];
             let len = self.filters.lease.write_request(&mut frame);
             send(token, len, Content::Written(&frame[..len]));
         }
@@ -138,7 +138,8 @@ impl<D: Driver> Driver for Paced<D> {
             network::with(|network| network.note(has_link, has_address));
         }
         // The agent tries to reach a server at least twice a minute, which makes the stack run.
-        if self.filters.lease.exists() && network::with(|network| core::mem::take(&mut network.wants_lease)) {
+        let lease = &self.filters.lease;
+        if lease.has_offer() || (lease.exists() && network::with(|network| core::mem::take(&mut network.wants_lease))) {
             self.renew_lease(cx);
         }
         state

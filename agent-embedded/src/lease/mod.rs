@@ -6,7 +6,8 @@
 //! - A board that has lost all servers asks whether its lease still holds. The stack could only do that by dropping its address,
 //!   which would end the firmware's own connections, and strand the board if the DHCP server is off. So the request is sent from
 //!   here, and the stack takes the reply for that to a renewal.
-//! - A new router may ignore that request. The next message is then a DISCOVER, and its OFFER reaches the stack as a NAK.
+//! - A new router may ignore that request. The next message is then a DISCOVER. An OFFER of the board's own address is accepted
+//!   from here, and one of another address reaches the stack as a NAK.
 //! - After a NAK, the stack begins again without a pause. So it does not get every NAK of a server that refuses its own offers.
 
 #[cfg(test)]
@@ -25,7 +26,9 @@ const OFFERED: usize = 58;
 const CLIENT: core::ops::Range<usize> = 70..76;
 const OPTIONS: usize = 282;
 /// Bytes for the stack's longest message, with a host name of 32 bytes and the options that are added here.
-pub(crate) const MESSAGE: usize = 360;
+const MESSAGE: usize = 360;
+/// Bytes for such a message with the requested address and the server's ID.
+pub(crate) const OWN_MESSAGE: usize = MESSAGE + 12;
 
 /// The UDP ports of a message from the client, and of one to it.
 const TO_SERVER: [u8; 4] = [0, 68, 0, 67];
@@ -36,6 +39,7 @@ const PAD: u8 = 0;
 const ROUTERS: u8 = 3;
 const REQUESTED_ADDRESS: u8 = 50;
 const TYPE: u8 = 53;
+const SERVER_ID: u8 = 54;
 const PARAMETERS: u8 = 55;
 const END: u8 = 255;
 /// The parameters to ask for: subnet mask, routers, DNS servers, domain name and search list. Then the end of all options.
@@ -59,6 +63,8 @@ enum State {
     Confirming,
     /// The same for our DISCOVER.
     Discovering,
+    /// A server has answered that with the stack's address, and waits for our REQUEST.
+    Offered,
 }
 
 /// What is known about the stack's lease.
@@ -70,6 +76,8 @@ pub(crate) struct Lease {
     address: [u8; 4],
     /// The one that the stack has got.
     router: [u8; 4],
+    /// The one that has made the offer, in [`State::Offered`].
+    server: [u8; 4],
     /// The length of `discover`.
     len: usize,
     /// The stack's last DISCOVER, with the transaction ID of its last message.
@@ -78,7 +86,15 @@ pub(crate) struct Lease {
 
 impl Lease {
     pub(crate) const fn new() -> Self {
-        Lease { state: State::Unused, was_refused: false, address: [0; _], router: [0; _], len: 0, discover: [0; _] }
+        Lease {
+            state: State::Unused,
+            was_refused: false,
+            address: [0; _],
+            router: [0; _],
+            server: [0; _],
+            len: 0,
+            discover: [0; _],
+        }
     }
 
     /// Whether the stack waits for a lease.
@@ -89,6 +105,11 @@ impl Lease {
     /// Whether the stack has a lease that [`Lease::write_request`] can ask about.
     pub(crate) fn exists(&self) -> bool {
         !matches!(self.state, State::Unused | State::Searching)
+    }
+
+    /// Whether a server waits for the message of [`Lease::write_request`].
+    pub(crate) fn has_offer(&self) -> bool {
+        self.state == State::Offered
     }
 
     /// Takes a frame of the stack, which has the first `len` bytes of `buffer`. Returns its new length.
@@ -117,19 +138,22 @@ impl Lease {
     }
 
     /// Writes a message that asks about the lease, as a client does after a restart (RFC 2131 §3.2). Returns its length.
-    pub(crate) fn write_request(&mut self, frame: &mut [u8; MESSAGE + 6]) -> usize {
+    pub(crate) fn write_request(&mut self, frame: &mut [u8; OWN_MESSAGE]) -> usize {
         frame[..MESSAGE].copy_from_slice(&self.discover);
         if self.state == State::Confirming {
             self.state = State::Discovering;
             return self.len;
         }
+        let has_offer = self.has_offer();
         self.state = State::Confirming;
         if let Some([_, _, kind]) = find(frame, TYPE) {
             *kind = REQUEST;
         }
-        let [a, b, c, d] = self.address;
-        frame[self.len - 1..][..7].copy_from_slice(&[REQUESTED_ADDRESS, 4, a, b, c, d, END]);
-        seal(frame, self.len + 6)
+        let mut len = append(frame, self.len, REQUESTED_ADDRESS, self.address);
+        if has_offer {
+            len = append(frame, len, SERVER_ID, self.server);
+        }
+        seal(frame, len)
     }
 
     /// Takes a frame before the stack does. Returns the search domains, if it has a lease.
@@ -143,7 +167,11 @@ impl Lease {
         let address = *head[OFFERED..].first_chunk()?;
         let [_, _, kind] = find(frame, TYPE)? else { return None };
         match (*kind, self.state) {
-            (OFFER, State::Discovering) => *kind = NAK,
+            (OFFER, State::Discovering) if address != self.address => *kind = NAK,
+            (OFFER, State::Discovering) => {
+                self.server = *find(frame, SERVER_ID)?.last_chunk()?;
+                self.state = State::Offered;
+            }
             (NAK, State::Searching) => {
                 self.was_refused = !self.was_refused;
                 if !self.was_refused {
@@ -203,6 +231,12 @@ fn find(frame: &mut [u8], code: u8) -> Option<&mut [u8]> {
         }
         at += len;
     }
+}
+
+/// Adds an option with an address to a frame of `len` bytes, and returns its new length.
+fn append(frame: &mut [u8], len: usize, code: u8, [a, b, c, d]: [u8; 4]) -> usize {
+    frame[len - 1..][..7].copy_from_slice(&[code, 4, a, b, c, d, END]);
+    len + 6
 }
 
 /// Writes the headers' lengths and checksums for a frame of `len` bytes, and returns `len`.

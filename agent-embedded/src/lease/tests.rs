@@ -228,6 +228,22 @@ fn a_new_router_gives_a_new_lease_whether_it_refuses_or_ignores_the_old_one() {
     }
 }
 
+/// The router has missed the first request while it restarted, or is a new one in the same subnet.
+#[test]
+fn an_offer_of_the_same_address_is_accepted_without_losing_it() {
+    let mut board = Board::bound(ROUTER);
+    let [_, discover] = [board.ask(), board.ask()];
+    assert_eq!(board.answer(&discover, OFFER, FIRST, ROUTER), None);
+    assert!(board.lease.has_offer());
+
+    let request = board.ask();
+    let options = [TYPE, REQUESTED_ADDRESS, SERVER_ID].map(|code| option(&request, code).unwrap());
+    assert_eq!(options, [vec![REQUEST], FIRST.into(), vec![192, 168, 1, 1]]);
+    assert!(!board.lease.has_offer());
+    board.answer(&request, ACK, FIRST, &[ROUTERS, 4, 192, 168, 1, 254]);
+    assert_eq!((board.config, board.losses), (Some((FIRST, Some([192, 168, 1, 254]))), 0));
+}
+
 #[test]
 fn a_late_offer_and_replies_to_other_boards_change_nothing() {
     let mut board = Board::new();
