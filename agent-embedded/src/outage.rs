@@ -7,7 +7,7 @@ use agent_core::wire::rpc::Text;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
-    /// The cable is unplugged, or its switch is off.
+    /// The cable is unplugged, or its switch is off. Firmware that joins Wi-Fi itself also has this for a lost network.
     NoLink = 1, // leaves 0 for `None`, so that a static `Outage` is in .bss
     /// No Wi-Fi network of the settings is in reach.
     NoWifi,

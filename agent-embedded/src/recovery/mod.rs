@@ -161,6 +161,13 @@ impl Recovery {
         &mut self.names[0].lowest
     }
 
+    /// DNS also fails if the whole uplink does. A board with a `former` server has tried that address all the time, so it has only
+    /// needed DNS if the server has moved. With several seeds, it may just have returned to another one.
+    fn has_needed_dns(&self, former: SocketAddrV4) -> bool {
+        let is_only_seed = self.names[1].checksum == 0 && self.server.ip() == self.dialed.ip();
+        former.port() == 0 || (is_only_seed && self.server.ip() != former.ip())
+    }
+
     fn on_connected(&mut self, agent: &mut Agent<'_>, outage: &mut Outage) -> Option<Action> {
         let former = self.server;
         self.server = match agent.current_server() {
@@ -173,8 +180,7 @@ impl Recovery {
         if self.dialed.ip().to_bits().wrapping_add(1) == self.names[0].lowest {
             self.names[0].lowest -= 1;
         }
-        // The board has tried this address all the time. DNS also fails if the whole uplink does.
-        if self.server.ip() == former.ip() {
+        if !self.has_needed_dns(former) {
             outage.excuse_dns();
         }
 
@@ -190,5 +196,6 @@ impl Recovery {
     }
 }
 
-#[cfg(all(test, feature = "channel"))]
+#[cfg(test)]
+#[cfg(feature = "channel")]
 mod tests;

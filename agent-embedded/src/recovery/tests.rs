@@ -77,6 +77,20 @@ fn the_saved_address_stands_in_for_that_of_a_server_and_never_for_that_of_a_chec
 }
 
 #[test]
+fn dns_is_only_a_cause_for_a_new_board_or_a_server_that_has_moved() {
+    let (mut recovery, need) = (Recovery::NEW, Need::Server { id: lonely().1, port: 8304 });
+    let mut returns_to = |name, host| {
+        dial(&mut recovery, name, need, &[host]);
+        let former = core::mem::replace(&mut recovery.server, recovery.dialed);
+        recovery.has_needed_dns(former)
+    };
+    assert!(returns_to("a", 1));
+    assert!(!returns_to("a", 1));
+    assert!(returns_to("a", 2));
+    assert!(!returns_to("b", 3));
+}
+
+#[test]
 fn requests_for_a_lease_back_off_and_wait_for_a_link() {
     let (mut recovery, mut outage, (agent, _)) = (Recovery::NEW, Outage::NONE, lonely());
     let renews = |second: &u32| {

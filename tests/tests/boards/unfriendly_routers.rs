@@ -298,11 +298,14 @@ fn boards_report_that_they_had_no_dns() -> Result<()> {
 fn boards_report_that_they_had_no_route() -> Result<()> {
     Scenario::new("no route", Plan::friendly()).run(|site| {
         site.start_and_join()?;
+        // A router that has lost its uplink resolves no names either.
         site.lan.block("")?;
+        site.lan.stop_dns();
         wait::until("the loss of all boards", LIMIT, || {
             site.boards.iter().try_for_each(|board| site.cluster.shows_check(board.kind.name, "serfHealth", "critical"))
         })?;
         site.lan.unblock()?;
+        site.lan.start_dns()?;
         site.all_reach_the_server("after the outage")?;
         site.all_report(Cause::NoRoute)
     })

@@ -56,7 +56,8 @@ fn reported(entry: &NodeEntry) -> (Option<&str>, Option<&str>) {
 
 fn text(report: Report) -> String {
     let what = match report.cause {
-        Cause::NoLink => "no Ethernet link",
+        // Firmware that joins Wi-Fi itself may only know that its link is down.
+        Cause::NoLink => "no network link",
         Cause::NoWifi => "no Wi-Fi",
         Cause::WrongPassword => "a wrong Wi-Fi password or a weak signal",
         Cause::NoLease => "no DHCP lease",

@@ -81,5 +81,5 @@ fn a_board_adds_nothing_without_an_outage_and_one_cause_for_each() {
     }
     site.away(400, 500).reports(700, "1", "6 no-wifi 9");
     assert_eq!(stored(&site), before + 3);
-    assert!(site.outages()[0].ends_with("no Ethernet link for 9 s") && site.outages()[1].ends_with("silent"));
+    assert!(site.outages()[0].ends_with("no network link for 9 s") && site.outages()[1].ends_with("silent"));
 }
