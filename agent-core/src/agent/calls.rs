@@ -288,7 +288,7 @@ impl Agent<'_> {
         // The call should always fit: the length of records is checked when they are registered (see `overhead`), and
         // all other calls are short. Only the reports about the network have no room of their own.
         let Some(len) = w.finish() else {
-            self.reports.forget_network();
+            self.reports.forget_one();
             return self.on_call_lost(now, task);
         };
         self.session.begin(now, task, len);

@@ -94,8 +94,8 @@ impl Agent<'_> {
         let meta = extra.with(self.node.meta);
         let node = NodeSettings { meta: &meta, ..self.node };
         // These pairs matter more than the reports about the network.
-        let mut reports = self.reports;
-        reports.forget_network();
+        let mut reports = super::start::Reports::EMPTY;
+        reports.start = self.reports.start;
         let reports = reports.pairs();
         let us = identity(self.config, &node, &reports, self.pool.own_address().ip());
         let len = Writer::measure(|w| {

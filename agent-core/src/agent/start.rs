@@ -42,9 +42,12 @@ impl Reports {
         pairs
     }
 
-    pub fn forget_network(&mut self) {
+    /// Makes room in the registration. The Wi-Fi network goes last, because commands rely on it.
+    pub fn forget_one(&mut self) {
+        if self.outage.is_empty() {
+            self.wifi.clear();
+        }
         self.outage.clear();
-        self.wifi.clear();
     }
 }
 

@@ -87,13 +87,16 @@ fn reports_about_the_network_are_registered_once_and_give_way_to_other_metadata(
 
     // The value grows until the registration has no room for the reports any more.
     let mut len = 0;
+    let mut has_only_wifi = false;
     while !world.server.node["Meta"][WIFI_KEY].is_null() {
-        len += 20;
+        has_only_wifi |= world.server.node["Meta"][OUTAGE_KEY].is_null();
+        len += 10;
         let value: &str = "x".repeat(len).leak();
         world.agent.set_meta(world.now, Vec::leak(vec![("long", value)]));
         world.run(secs(60));
         assert_eq!(world.server.node["Meta"]["long"], value);
     }
+    assert!(has_only_wifi, "the outage goes first");
 }
 
 #[test]
