@@ -15,6 +15,7 @@ pub(crate) const REFUSALS: u8 = 2;
 
 /// How far a board gets in the network that it has joined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Reach {
     /// It has no address.
     Link,

@@ -369,9 +369,10 @@ impl Poller {
 
 /// Ends a look-up after which there is no connection to open.
 fn give_address(agent: &mut Agent<'_>, now: Instant, need: Need, found: Option<Ipv4Addr>) {
-    match need {
-        Need::Seed(ticket) => agent.handle_resolved(now, ticket, found.map(IpAddr::V4).as_slice()),
-        Need::Server { id, .. } | Need::Check { id, .. } => _ = agent.handle_stream(now, id, StreamInput::Failed),
+    if let Need::Seed(ticket) = need {
+        agent.handle_resolved(now, ticket, found.map(IpAddr::V4).as_slice());
+    } else if let Some(id) = need.stream() {
+        agent.handle_stream(now, id, StreamInput::Failed);
     }
 }
 

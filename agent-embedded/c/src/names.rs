@@ -137,8 +137,8 @@ fn ask_servers(
         let mut query = Query::EMPTY;
         match look_up.poll(now, name, servers, &mut query) {
             Step::Send(to) => socket.send_to(query.as_bytes(), SocketAddr::new(IpAddr::V4(*to.ip()), to.port())),
-            Step::Wait => {}
             Step::Fail => return Some((at, None)),
+            _ => {}
         }
         wanted.look_up = look_up;
     }

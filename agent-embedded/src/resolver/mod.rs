@@ -28,10 +28,8 @@ pub use search::SearchDomains;
 /// Bytes of the longest reply, without EDNS (RFC 1035 §2.3.4).
 pub const REPLY: usize = 512;
 
-/// Time until the next query, if the last one has no reply.
+/// Time until the next query, if the last one has no reply. One more passes before those without a reply are repeated.
 const NEXT: Duration = Duration::from_secs(1);
-/// Time until the queries without a reply are repeated.
-const REPEAT: Duration = Duration::from_secs(3);
 const MULTICAST: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(224, 0, 0, 251), 5353);
 const PORT: u16 = 53;
 /// Each form of the name has a query for multicast DNS, and one for each DNS server.
@@ -46,6 +44,7 @@ const DIAL: Duration = Duration::from_secs(10);
 
 /// What an address is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Need {
     /// [`Output::Resolve`](agent_core::agent::Output::Resolve) for a seed of a gossiping board.
     Seed(Ticket),
@@ -117,6 +116,7 @@ pub struct LookUp {
 
 /// What the driver has to do after [`LookUp::poll`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Step {
     /// Send the query to this server, from a port of the driver's choice.
     Send(SocketAddrV4),
@@ -151,7 +151,7 @@ impl LookUp {
             }
             if self.next == QUERIES {
                 self.next = 0;
-                self.due = now + REPEAT;
+                self.due = now + NEXT;
                 break;
             }
             let number = self.next;

@@ -136,7 +136,7 @@ fn it_fails_at_once_if_all_refuse_and_in_time_if_one_is_silent() {
     let silent = with_servers([Dead, Fails(NXDOMAIN), Dead]);
     assert_eq!((silent.found, silent.seconds), (None, LOOK_UP_TIMEOUT.as_secs()));
     let asked = |server| silent.asked.iter().filter(|(_, to)| *to == server).count();
-    assert_eq!([1, 2, 3].map(asked), [4, 1, 4]);
+    assert_eq!([1, 2, 3].map(asked), [7, 1, 7]);
     assert_eq!(run("a.example", &NameServers::NONE, |_, _| None).seconds, 0);
 }
 
