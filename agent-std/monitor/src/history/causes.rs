@@ -3,7 +3,11 @@
 
 use std::time::Duration;
 
-use agent_base::{clock::StoredTime, model::StoredEntry, time::span};
+use agent_base::{
+    clock::StoredTime,
+    model::{EntryType, StoredEntry},
+    time::span,
+};
 use agent_embedded::{
     core::agent::{OUTAGE_KEY, START_KEY},
     outage::{Cause, Report},
@@ -16,7 +20,9 @@ use agent_store::state::{
 
 use crate::observer::outline;
 
-/// A report is about an outage that has ended at most this long ago. A board waits up to half a minute after a failed call.
+/// A report arrives at most this long after the end of its outage. A board waits up to half a minute after a failed call.
+const DELAY: Duration = Duration::from_secs(35);
+/// How far the history is read for the outage, and for what has happened since its end.
 const LATEST: Duration = Duration::from_secs(120);
 
 /// Adds the cause of the node's last outage to `update`, if `entry` has a report that its `earlier` version has not. `record`
@@ -40,7 +46,11 @@ pub(super) fn follow(
     let Some(outage) = recent.iter().filter(|entry| entry.kind == failed).max_by_key(|entry| entry.start) else {
         return;
     };
-    if recent.iter().any(|entry| causes::outage_of(entry) == Some(outage.start)) {
+    // The servers may have missed the reported outage, and the last one that they have seen is then an earlier one.
+    let has_ended_before = !outage.is_open() && outage.end < now - DELAY.max(duration(report));
+    let has_restarted = recent.iter().any(|entry| entry.what == EntryType::Restart && entry.start >= outage.start);
+    let has_cause = recent.iter().any(|entry| causes::outage_of(entry) == Some(outage.start));
+    if has_ended_before || (has_restarted && report.number > 0) || has_cause {
         return;
     }
     let cause = causes::entry(outage.start, text(report), now);
@@ -67,5 +77,9 @@ fn text(report: Report) -> String {
     };
     // Before that start, the board may have had no power.
     let when = if report.number == 0 { " after its start" } else { "" };
-    format!("the board had {what} for {}{when}", span(Duration::from_secs(report.seconds.into())))
+    format!("the board had {what} for {}{when}", span(duration(report)))
+}
+
+fn duration(report: Report) -> Duration {
+    Duration::from_secs(report.seconds.into())
 }

@@ -63,6 +63,14 @@ fn an_old_report_does_not_explain_a_power_cut() {
 }
 
 #[test]
+fn a_report_of_an_outage_that_the_servers_have_missed_does_not_explain_an_earlier_one() {
+    let mut site = site();
+    site.away(200, 220).reports(220, "2", "").reports(240, "2", "1 no-route 9");
+    site.away(1000, 1020).reports(1105, "2", "2 no-route 67");
+    assert!(site.outages().iter().all(|line| line.ends_with("silent")), "{:?}", site.outages());
+}
+
+#[test]
 fn the_same_report_after_a_restart_is_new() {
     let mut site = site();
     site.away(200, 300).reports(300, "2", "0 wifi-password 40").away(400, 500).reports(500, "3", "0 wifi-password 40");
