@@ -201,13 +201,21 @@ fn only_the_password_of_the_network_in_use_goes_to_all_boards_at_once() -> Resul
     (0..3).try_for_each(|index| fleet.join(index, "barn", 9))?;
     fleet.run(ADD_SHED, true, &[])?;
     fs::write(fleet.cluster.path("other"), "fourteen ducks")?;
-    for (used, flag, is_at_once) in
-        [("barn", "wifi", true), ("barn", "second-wifi", false), ("shed", "wifi", false), ("shed", "second-wifi", true)]
-    {
+    for (used, flag, is_at_once) in [
+        ("barn", "wifi", true),
+        ("barn", "second-wifi", false),
+        ("shed", "wifi=barn -wifi", false),
+        ("shed", "second-wifi", true),
+    ] {
         (0..3).try_for_each(|index| fleet.join(index, used, 9))?;
         let (_, said) = fleet.play(&format!("device set -site=acme -{flag}-password-file=other -dry-run"), None)?;
         assert_eq!(said.contains("all boards get it at once"), is_at_once, "{used}, {flag}: {said}");
     }
+    for boards in ["b1", "-site=acme"] {
+        let command = format!("device set {boards} -wifi-password-file=other");
+        fleet.run(&command, false, &["b1 uses its second Wi-Fi network, \"shed\"", "Nothing was sent"])?;
+    }
+    fleet.run("device set b1 -wifi=barn -wifi=shed", false, &["-wifi takes one network", "-second-wifi"])?;
     fs::write(fleet.cluster.path("empty"), "")?;
     fleet.run("device set -site=acme -second-wifi-password-file=empty", false, &["also name it with -second-wifi"])?;
 

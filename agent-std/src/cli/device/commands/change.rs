@@ -160,7 +160,7 @@ fn air_flags() -> Vec<&'static str> {
 fn removals() -> [Arg; 2] {
     [
         flags::list("unset", "setting", "Remove a setting that `device show` lists, such as wifi or node_meta.room."),
-        flags::text("remove-wifi", "name", "Remove one of two Wi-Fi networks. The other one stays, with its password."),
+        flags::list("remove-wifi", "name", "Remove one of two Wi-Fi networks. The other one stays, with its password."),
     ]
 }
 
@@ -245,7 +245,7 @@ fn read_edit(context: &mut Context<'_>, matches: &ArgMatches, intent: Intent) ->
         Intent::Rotate => Edit { has_pending: flags::is_on(matches, "pending"), ..Edit::default() },
         _ => Edit {
             unset: flags::values(matches, "unset"),
-            remove_wifi: flags::value(matches, "remove-wifi").map(str::to_owned),
+            remove_wifi: options::network(matches, "remove-wifi")?,
             ..options::edit(context, matches)?
         },
     };

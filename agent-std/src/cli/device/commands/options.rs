@@ -38,9 +38,9 @@ pub fn cluster_flag() -> Arg {
 /// The flags of [`edit`].
 pub fn settings() -> [Arg; 13] {
     [
-        flags::text("wifi", "name", "The Wi-Fi network."),
+        flags::list("wifi", "name", "The Wi-Fi network."),
         flags::text("wifi-password-file", "file", "File with its password. With \"-\", you type it, or pipe it in."),
-        flags::text("second-wifi", "name", "Another Wi-Fi network, for when the first one leads to no server."),
+        flags::list("second-wifi", "name", "Another Wi-Fi network, for when the first one leads to no server."),
         flags::text("second-wifi-password-file", "file", "The same as -wifi-password-file, for that network."),
         flags::switch(
             "remote",
@@ -124,8 +124,8 @@ pub fn edit(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Edit, Err
         has_pending: flags::is_on(matches, "pending"),
         remote: matches.get_one("remote").copied(),
         heartbeat: text("heartbeat"),
-        wifi: text("wifi"),
-        second_wifi: text("second-wifi"),
+        wifi: network(matches, "wifi")?,
+        second_wifi: network(matches, "second-wifi")?,
         update_keys: flags::values(matches, "update-key"),
         node_meta: node_meta.map_err(Error::Usage)?,
         site: site(matches)?,
@@ -140,6 +140,18 @@ pub fn edit(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Edit, Err
     // A typing error in this one would only show when the first network is gone.
     confirm(context, matches, SECOND_PASSWORD, edit.second_wifi_password.as_deref())?;
     Ok(edit)
+}
+
+/// Reads a flag with the name of a Wi-Fi network. Of other repeated flags the last one counts, but this one looks like a list.
+pub fn network(matches: &ArgMatches, flag: &str) -> Result<Option<String>, Error> {
+    let mut names = flags::values(matches, flag);
+    names.dedup();
+    if names.len() > 1 {
+        return Err(Error::Usage(format!(
+            "-{flag} takes one network. A board has at most two: -wifi and -second-wifi"
+        )));
+    }
+    Ok(names.pop())
 }
 
 /// Asks again for the first password if it was hidden, because a typing error would take many boards off the network.
