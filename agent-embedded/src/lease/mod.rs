@@ -3,6 +3,7 @@
 //!
 //! - Requests also ask for the search domains, which are read from the reply.
 //! - The stack ignores a list of routers. It gets one of them, and the next one if that does not answer ARP.
+//! - The stack only sends to a router in its subnet. If the lease's mask leaves that out, as a /32 does, it gets a shorter one.
 //! - A board that has lost all servers asks whether its lease still holds. The stack could only do that by dropping its address,
 //!   which would end the firmware's own connections, and strand the board if the DHCP server is off. So the request is sent from
 //!   here, and the stack takes the reply for that to a renewal.
@@ -36,6 +37,7 @@ const TO_CLIENT: [u8; 4] = [0, 67, 0, 68];
 
 /// Options.
 const PAD: u8 = 0;
+const MASK: u8 = 1;
 const ROUTERS: u8 = 3;
 const REQUESTED_ADDRESS: u8 = 50;
 const TYPE: u8 = 53;
@@ -43,7 +45,7 @@ const SERVER_ID: u8 = 54;
 const PARAMETERS: u8 = 55;
 const END: u8 = 255;
 /// The parameters to ask for: subnet mask, routers, DNS servers, domain name and search list. Then the end of all options.
-const OWN_PARAMETERS: [u8; 8] = [PARAMETERS, 5, 1, ROUTERS, 6, 15, 119, END];
+const OWN_PARAMETERS: [u8; 8] = [PARAMETERS, 5, MASK, ROUTERS, 6, 15, 119, END];
 
 /// Types of messages.
 const DISCOVER: u8 = 1;
@@ -201,6 +203,7 @@ impl Lease {
             *len = 4;
             list.fill(PAD);
             list[..4].copy_from_slice(&self.router);
+            self.widen_mask(frame);
         }
         let mut search = SearchDomains::NONE;
         for option in SearchDomains::OPTIONS {
@@ -209,6 +212,21 @@ impl Lease {
             }
         }
         search
+    }
+
+    /// Makes the subnet of an ACK include the router.
+    fn widen_mask(&self, frame: &mut [u8]) {
+        let [address, router] = [self.address, self.router].map(u32::from_be_bytes);
+        let Some(option) = find(frame, MASK).and_then(|option| option.last_chunk_mut()) else { return };
+        let mut mask = u32::from_be_bytes(*option);
+        if router == 0 || (address ^ router) & mask == 0 {
+            return;
+        }
+        // The last address of a subnet is that for broadcasts.
+        while mask != 0 && ((address ^ router) & mask != 0 || address.max(router) | mask == u32::MAX) {
+            mask <<= 1;
+        }
+        *option = mask.to_be_bytes();
     }
 }
 

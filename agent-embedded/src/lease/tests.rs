@@ -205,6 +205,17 @@ fn the_first_router_counts_until_it_is_silent() {
 }
 
 #[test]
+fn the_subnet_includes_the_router() {
+    for (given, router, wanted) in [(0, 1, 0), (255, 254, 0), (255, 1, 192), (255, 63, 128), (254, 51, 254)] {
+        let mut board = Board::bound(ROUTER);
+        let mut frame = reply(&board.ask(), ACK, FIRST, &[ROUTERS, 4, 192, 168, 1, router]);
+        find(&mut frame, MASK).unwrap()[5] = given;
+        board.lease.on_received(&mut frame, &board.neighbours);
+        assert_eq!(option(&frame, MASK), Some(vec![255, 255, 255, wanted]), "{given}, {router}");
+    }
+}
+
+#[test]
 fn a_board_keeps_its_address_if_the_server_confirms_it_or_is_off() {
     let mut board = Board::bound(ROUTER);
     let request = board.ask();

@@ -161,6 +161,13 @@ fn the_lease_has_a_list_of_routers() -> Result<()> {
     in_parallel(scenarios, |(name, plan)| Scenario::new(name, plan).boards_join())
 }
 
+#[test]
+#[ignore = "it starts a site"]
+fn the_router_is_outside_the_subnet_of_the_lease() -> Result<()> {
+    let plan = Plan { option: Some("option:netmask,255.255.255.255".to_owned()), ..Plan::friendly() };
+    Scenario::new("mask of 32 bits", plan).boards_join()
+}
+
 /// dnsmasq refuses the next renewal, which is due after a minute.
 #[test]
 #[ignore = "it waits for the renewal of a lease"]

@@ -33,7 +33,7 @@ case $1 in deconfig | nak) ip -4 address flush dev lan ;; esac
 case $1 in bound | renew) ;; *) exit ;; esac
 { echo "search ${search:-$domain}"; for server in $dns; do echo "nameserver $server"; done; } >/etc/resolv.conf
 ip address replace "$ip/$mask" dev lan
-for gateway in $router; do ip route append default via "$gateway"; done
+for gateway in $router; do ip route append default via "$gateway" dev lan onlink; done
 "#;
 
 pub struct Machine {
