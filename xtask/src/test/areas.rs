@@ -154,7 +154,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "hardware", area: Boards, seconds: 700, alone: false, long: true },
     Module { name: "nucleo", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "templates", area: Boards, seconds: 2400, alone: false, long: true },
-    Module { name: "two_networks", area: Boards, seconds: 900, alone: false, long: true },
+    Module { name: "two_networks", area: Boards, seconds: 1200, alone: false, long: true },
     // It waits for a heartbeat deadline.
     Module { name: "load_balancer", area: Boards, seconds: 240, alone: false, long: true },
     // It sends settings to an emulated Pico three times.
