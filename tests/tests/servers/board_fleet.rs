@@ -211,9 +211,9 @@ fn only_the_password_of_the_network_in_use_goes_to_all_boards_at_once() -> Resul
         let (_, said) = fleet.play(&format!("device set -site=acme -{flag}-password-file=other -dry-run"), None)?;
         assert_eq!(said.contains("all boards get it at once"), is_at_once, "{used}, {flag}: {said}");
     }
-    for boards in ["b1", "-site=acme"] {
-        let command = format!("device set {boards} -wifi-password-file=other");
-        fleet.run(&command, false, &["b1 uses its second Wi-Fi network, \"shed\"", "Nothing was sent"])?;
+    for command in ["set b1", "set -site=acme", "set b1 -out=b1.img", "provision -keep-token -out=b1.img b1"] {
+        let command = command.replacen(' ', " -wifi-password-file=other ", 1);
+        fleet.run(&format!("device {command}"), false, &["Nothing was changed: b1 uses its second Wi-Fi network"])?;
     }
     fleet.run("device set b1 -wifi=barn -wifi=shed", false, &["-wifi takes one network", "-second-wifi"])?;
     fs::write(fleet.cluster.path("empty"), "")?;

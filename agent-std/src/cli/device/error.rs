@@ -69,6 +69,12 @@ pub enum Error {
     Superseded(String),
     #[error("{0} and its record disagree about whether it is remote: run `device set` with -remote or -remote=false")]
     OtherMode(String),
+    #[error(
+        "Nothing was changed: {name} uses its second Wi-Fi network, {second:?}, but this password would be that of {first:?}. If \
+         that network is gone, add -remove-wifi={first:?}. Otherwise change this board by itself, with -second-wifi-password-file, \
+         or with -wifi={first:?} if you do mean that one"
+    )]
+    OtherNetwork { name: String, first: String, second: String },
     #[error("{name} cannot have the site {site}, because {why}")]
     SiteUnsupported { name: String, site: String, why: String },
     #[error(

@@ -58,6 +58,8 @@ impl Air<'_> {
                     parcels.insert(change.planned.name.clone(), parcel);
                     changes.push(change);
                 }
+                // Without this board, the others would get the password, and the change at the router would lock it out.
+                Err(error @ Error::OtherNetwork { .. }) => return Err(error.into()),
                 Err(error) if self.is_fleet && !error.is_from_cluster() => {
                     left_out.insert(name.clone(), error.to_string());
                 }

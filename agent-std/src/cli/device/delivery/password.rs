@@ -33,7 +33,6 @@ impl Air<'_> {
         if self.is_fleet {
             check_not_emptied(&self.edit, changes)?;
         }
-        check_is_in_use(&self.edit, nodes, changes)?;
         let affected: Vec<(&Record, &str)> = changes
             .iter()
             .filter_map(|change| Some((&change.planned, network_with_new_password(nodes, change)?)))
@@ -119,27 +118,6 @@ fn check_not_emptied(edit: &Edit, changes: &[Change]) -> Result<(), Error> {
                     format!("The Wi-Fi password is empty. If the network is open, also name it with -{flag}").into()
                 );
             }
-        }
-    }
-    Ok(())
-}
-
-/// Refuses a password for a first network that is not named, if a board uses its second one. The user probably means that one,
-/// and its trial would pass with the old password.
-fn check_is_in_use(edit: &Edit, nodes: &Nodes, changes: &[Change]) -> Result<(), Error> {
-    if edit.wifi_password.is_none() || edit.wifi.is_some() || edit.second_wifi_password.is_some() {
-        return Ok(());
-    }
-    for Change { planned, .. } in changes {
-        let (name, mut networks) = (&planned.name, planned.networks());
-        if let (Some(first), Some(second)) = (networks.next(), networks.next())
-            && nodes.meta(name, WIFI_KEY) == Some(second)
-        {
-            return Err(format!(
-                "{name} uses its second Wi-Fi network, {second:?}, whose password is set with -second-wifi-password-file. If you \
-                 mean the first one, also pass -wifi={first:?}. Nothing was sent"
-            )
-            .into());
         }
     }
     Ok(())

@@ -128,6 +128,21 @@ impl Registry {
         self.nodes.has_registered(name) && self.nodes.meta(name, WIFI_KEY).is_none()
     }
 
+    /// Refuses a password for a first network that is not named, if the board uses its second one. The user probably means that
+    /// one, and a trial would pass with its old password.
+    pub(super) fn check_password_is_for_used_network(&self, edit: &Edit, planned: &Record) -> Result<(), Error> {
+        let is_clear = edit.wifi.is_some() || edit.fields.contains_key("wifi") || edit.second_wifi_password.is_some();
+        let (name, mut networks) = (&planned.name, planned.networks());
+        if let (Some(first), Some(second)) = (networks.next(), networks.next())
+            && edit.wifi_password.is_some()
+            && !is_clear
+            && self.nodes.meta(name, WIFI_KEY) == Some(second)
+        {
+            return Err(Error::OtherNetwork { name: name.clone(), first: first.to_owned(), second: second.to_owned() });
+        }
+        Ok(())
+    }
+
     /// Warns if a board with two networks loses the one that it uses. Nothing shows that the other one works.
     pub(super) fn warn_of_lost_network(&self, context: &mut Context<'_>, before: &Record, planned: &Record) {
         let name = &before.name;
