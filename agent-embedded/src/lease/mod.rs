@@ -3,7 +3,7 @@
 //!
 //! - Requests also ask for the search domains, which are read from the reply.
 //! - The stack ignores a list of routers. It gets one of them, and the next one if that does not answer ARP.
-//! - The stack only sends to a router in its subnet. If the lease's mask leaves that out, as a /32 does, it gets a shorter one.
+//! - The stack only sends to a router in its subnet. So it gets a shorter mask in place of one with 32 bits.
 //! - A board that has lost all servers asks whether its lease still holds. The stack could only do that by dropping its address,
 //!   which would end the firmware's own connections, and strand the board if the DHCP server is off. So the request is sent from
 //!   here, and the stack takes the reply for that to a renewal.
@@ -214,12 +214,12 @@ impl Lease {
         search
     }
 
-    /// Makes the subnet of an ACK include the router.
+    /// If the subnet of an ACK has no other host, makes it include the router.
     fn widen_mask(&self, frame: &mut [u8]) {
         let [address, router] = [self.address, self.router].map(u32::from_be_bytes);
         let Some(option) = find(frame, MASK).and_then(|option| option.last_chunk_mut()) else { return };
         let mut mask = u32::from_be_bytes(*option);
-        if router == 0 || (address ^ router) & mask == 0 {
+        if router == 0 || mask != u32::MAX {
             return;
         }
         // The last address of a subnet is that for broadcasts.

@@ -205,8 +205,8 @@ fn the_first_router_counts_until_it_is_silent() {
 }
 
 #[test]
-fn the_subnet_includes_the_router() {
-    for (given, router, wanted) in [(0, 1, 0), (255, 254, 0), (255, 1, 192), (255, 63, 128), (254, 51, 254)] {
+fn only_a_subnet_without_other_hosts_grows_to_include_the_router() {
+    for (given, router, wanted) in [(0, 1, 0), (255, 254, 0), (255, 1, 192), (255, 63, 128), (240, 254, 240)] {
         let mut board = Board::bound(ROUTER);
         let mut frame = reply(&board.ask(), ACK, FIRST, &[ROUTERS, 4, 192, 168, 1, router]);
         find(&mut frame, MASK).unwrap()[5] = given;
