@@ -117,6 +117,9 @@ impl Recovery {
         if let Some(address) = found {
             *self.lowest_of(name) = address.to_bits().wrapping_add(1);
             self.dialed = SocketAddrV4::new(address, port);
+        } else {
+            // When DNS is back, the board only gets another address if the name has lost this one.
+            *self.lowest_of(name) = self.server.ip().to_bits();
         }
         Some(self.dialed).filter(|server| server.port() != 0)
     }

@@ -66,6 +66,7 @@ fn the_saved_address_stands_in_for_that_of_a_server_and_never_for_that_of_a_chec
     assert_eq!(dial(&mut recovery, "a", server, &[]), Some(9));
     assert_eq!(dial(&mut recovery, "a", server, &[4]), Some(4));
     assert_eq!(dial(&mut recovery, "a", server, &[]), Some(9), "the other one has not worked");
+    assert_eq!([(); 2].map(|()| dial(&mut recovery, "a", server, &[5, 9])), [Some(9), Some(5)]);
     assert_eq!(
         [&[][..], &[5, 6], &[5, 6]].map(|hosts| dial(&mut recovery, "b", check, hosts)),
         [None, Some(5), Some(5)]
