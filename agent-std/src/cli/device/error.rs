@@ -71,8 +71,8 @@ pub enum Error {
     OtherMode(String),
     #[error(
         "Nothing was changed: {name} uses its second Wi-Fi network, {second:?}, but this password would be that of {first:?}. If \
-         that network is gone, add -remove-wifi={first:?}. Otherwise change this board by itself, with -second-wifi-password-file, \
-         or with -wifi={first:?} if you do mean that one"
+         that network is gone, pass -remove-wifi={first:?} with this password to `device set`. Otherwise use \
+         -second-wifi-password-file. If you do mean the first one, name it with -wifi, for this board only"
     )]
     OtherNetwork { name: String, first: String, second: String },
     #[error("{name} cannot have the site {site}, because {why}")]

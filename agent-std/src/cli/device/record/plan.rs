@@ -143,7 +143,7 @@ impl Registry {
         if let Some(names) = left_out {
             warn_of_pending(context, &before, &names);
         }
-        self.check_password_is_for_used_network(edit, record)?;
+        self.check_password_is_for_used_network(edit, &before, record)?;
         self.warn_of_lost_network(context, &before, record);
         self.check_site(&board)?;
         self.defaults()?.warn_of_servers(context)?;

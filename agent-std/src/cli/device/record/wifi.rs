@@ -128,13 +128,18 @@ impl Registry {
         self.nodes.has_registered(name) && self.nodes.meta(name, WIFI_KEY).is_none()
     }
 
-    /// Refuses a password for a first network that is not named, if the board uses its second one. The user probably means that
+    /// Refuses a new password for a first network that is not named, if the board uses its second one. The user probably means that
     /// one, and a trial would pass with its old password.
-    pub(super) fn check_password_is_for_used_network(&self, edit: &Edit, planned: &Record) -> Result<(), Error> {
+    pub(super) fn check_password_is_for_used_network(
+        &self,
+        edit: &Edit,
+        before: &Record,
+        planned: &Record,
+    ) -> Result<(), Error> {
         let is_clear = edit.wifi.is_some() || edit.fields.contains_key("wifi") || edit.second_wifi_password.is_some();
         let (name, mut networks) = (&planned.name, planned.networks());
         if let (Some(first), Some(second)) = (networks.next(), networks.next())
-            && edit.wifi_password.is_some()
+            && edit.wifi_password.as_deref().is_some_and(|new| before.password_of(first) != Some(new))
             && !is_clear
             && self.nodes.meta(name, WIFI_KEY) == Some(second)
         {
