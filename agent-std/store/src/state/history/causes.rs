@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use agent_base::{
     clock::StoredTime,
     model::{EntryType, StoredEntry},
+    severity::Severity,
 };
 
 use super::Record;
@@ -21,6 +22,7 @@ pub fn entry(outage: StoredTime, cause: String, now: StoredTime) -> StoredEntry 
         // Older servers know no other type that is neither a problem nor a restart.
         what: EntryType::Update,
         kind: KIND.to_owned(),
+        status: Severity::Passing,
         name: "cause of the outage".to_owned(),
         check: outage.0.to_string(),
         cause,
