@@ -191,10 +191,10 @@ fn setup_names_its_files_and_missing_units_and_stop_closes_the_sockets() {
         ),
         run("sudo lictor stop && mv lictor-backup.* $UNITS"),
         run("sudo systemctl enable --now lictor-dns.socket && sudo lictor setup >said && ! grep Installed said"),
-        run("sudo lictor stop && sudo lictor stop && test -z \"$(ls $UNITS/sockets.target.wants)\""),
+        run("sudo lictor stop && sudo lictor stop && test -z \"$(ls $UNITS/sockets.target.wants | grep lictor)\""),
         run("echo 'node_meta { room = \"hall\" }' > $OWN/cluster/server-1/room.hcl && sudo lictor setup >said"),
         run("test \"$(grep Installed said)\" = 'Installed /etc/lictor/room.hcl'"),
-        run("test $(ls $UNITS/sockets.target.wants) = lictor-dns.socket"),
+        run("test $(ls $UNITS/sockets.target.wants | grep lictor) = lictor-dns.socket"),
         run("rm $OWN/cluster/server-1/room.hcl && sudo lictor setup | grep 'Removed /etc/lictor/room.hcl'"),
     ]);
 }
