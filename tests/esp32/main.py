@@ -85,8 +85,8 @@ class Emulator:
                 board.access_point.password = password
             case [b"plug" | b"unplug" as word]:
                 board.access_point.is_on = word == b"plug"
-            case [b"uplink", level]:
-                board.access_point.has_uplink = level == b"1"
+            case [b"uplink", state]:
+                board.access_point.has_uplink = state == b"1"
             case [b"second", network]:
                 name, password = network.split(b"\t")
                 board.access_point.second = (name, password)

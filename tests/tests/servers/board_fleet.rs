@@ -213,7 +213,7 @@ fn only_the_password_of_the_network_in_use_goes_to_all_boards_at_once() -> Resul
     }
     for command in ["set b1", "set -site=acme", "set b1 -out=b1.img", "provision -keep-token -out=b1.img b1"] {
         let command = command.replacen(' ', " -wifi-password-file=other ", 1);
-        fleet.run(&format!("device {command}"), false, &["Nothing was changed: b1 uses its second Wi-Fi network"])?;
+        is_refused(fleet.cluster.run(&format!("device {command}")), "b1 uses its second Wi-Fi network")?;
     }
     fleet.run("device set b1 -wifi=barn -wifi=shed", false, &["-wifi takes one network", "-second-wifi"])?;
     fs::write(fleet.cluster.path("empty"), "")?;

@@ -72,6 +72,8 @@ pub const PARTS: &[Part] = &[
             ("lictor device update", Skips(UPDATES)),
             ("lictor device update -follow", Skips(UPDATES)),
             ("lictor device set", Skips(UPDATES)),
+            ("lictor device set -site=acme -second-wifi", Skips(UPDATES)),
+            ("lictor device set -site=acme -remove-wifi", Skips(UPDATES)),
             ("lictor device set", Skips(UPDATES)),
             ("", SetUp),
             ("", Instead(ONE, "rm ~/.local/share/lictor/cluster/signing-key && sudo lictor setup")),
