@@ -99,7 +99,7 @@ impl Toolchain {
         Ok(command)
     }
 
-    /// Flags for the last crate of firmware for [`SMALLEST`], which save 2 % of its flash. They move inlining from the
+    /// Flags for the last crate of firmware for a Cortex-M3 or M4, which save 2 % of its flash. They move inlining from the
     /// compiler's LTO to a full pipeline in the linker, which simplifies each function before it weighs it. Debian's linker
     /// is too old for that.
     pub fn link_for_size(self) -> Vec<String> {

@@ -21,7 +21,7 @@ use crate::{
     package::c_library,
     packages::{self, Package},
     shell::{self, Result, cargo, root, step},
-    toolchain::{SMALLEST, Toolchain},
+    toolchain::Toolchain,
 };
 
 const USAGE: &str = "\
@@ -349,7 +349,7 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
         }
         build.envs(boot.iter().map(|boot| (BOOT.2, boot)));
         in_folder(&mut build, &root().join("boards").join(board.name), &cargo_folder(board));
-        if board.target == SMALLEST {
+        if board.for_size && board.target.starts_with("thumbv7") {
             build.arg("--").args(toolchain.link_for_size());
         }
         step(&format!("firmware of {}{slot}", board.name), &mut build)?;
