@@ -25,7 +25,7 @@ use super::{
     verdict::Verdict,
 };
 
-/// The longest time from the last fault or recovery to the last message, unless a problem flaps.
+/// The longest time from the last fault to the last message, unless a problem flaps.
 const END_TIMEOUT: Duration = RETRY.saturating_add(AFTER).saturating_add(BATCH);
 
 pub struct Run<'a> {
@@ -141,8 +141,6 @@ impl Run<'_> {
                 && run.files.as_ref().is_none_or(|files| files.is_done(&run.truth))
                 && run.verdict().of_end().is_empty()
         };
-        // Some outages end after a time of working leadership, which passes slowly on a busy machine.
-        self.pass_until(END_TIMEOUT, |run| run.outages.is_done())?;
         self.pass_until(END_TIMEOUT, is_settled)?;
         if self.truth.faults_of(&[Fault::Restore]).next().is_some() {
             self.pass_until(SYNC_AFTER_RESTORE - RETRY, is_settled)?;
