@@ -1,6 +1,6 @@
 // Opens the page for the current address, keeps its data up to date, and draws it. Start reading here.
 
-import { Failure, SILENCE, agent, applyTheme, call, isAnonymous, onTokenChange } from './api.js';
+import { Failure, SILENCE, agent, applyTheme, call, isAnonymous, onTokenChange, token } from './api.js';
 import { h, render } from './dom.js';
 import { shortcuts } from './keys.js';
 import { follow, isCrowded } from './live.js';
@@ -222,6 +222,16 @@ function forget() {
   readDatacenters();
 }
 
+/** Logs in with the secret in a link of `lictor acl on-call`, and removes it from the address. Returns whether there was one. */
+function takeTokenFromLink() {
+  const secret = new URLSearchParams(location.hash.slice(1)).get('token');
+  if (secret === null) return false;
+  history.replaceState(null, '', location.pathname + location.search);
+  // The link of each alert opens a new tab.
+  if (secret) token.set(secret, true);
+  return true;
+}
+
 /** From another machine, even this may need a token. */
 function readDatacenters() {
   call('catalog/datacenters').then(({ value }) => {
@@ -398,6 +408,8 @@ addEventListener('beforeunload', (event) => {
 onTokenChange(forget);
 history.scrollRestoration = 'manual';
 addEventListener('popstate', () => {
+  // A link that only adds a fragment does not load the page again.
+  if (takeTokenFromLink()) return forget();
   // The browser has already changed the address. A new entry in its history brings the old address back.
   if (!mayLeave()) return history.pushState(null, '', address);
   document.querySelector('dialog')?.close();
@@ -410,6 +422,7 @@ setInterval(() => document.hidden || draw(), TICK);
 document.addEventListener('visibilitychange', () => setTimeout(draw, OUTLINE));
 applyTheme();
 shortcuts({ go: (name) => go(link([view.dc, name])) });
+takeTokenFromLink();
 open();
 setTimeout(watchLeader, 1000);
 readDatacenters();

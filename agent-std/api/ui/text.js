@@ -236,7 +236,7 @@ export const say = {
   everywhere: (/** @type {string} */ what, /** @type {boolean} */ isOfService) => `${what}${isOfService ? ' on all nodes' : ''}, also those that are not in this row`,
   endSilence: (/** @type {string} */ what) => `Send alerts for ${what} again?`,
   /** The titles of problems whose kinds are spelled otherwise, as in `ProblemKind::title`. */
-  kinds: new Map([['failed', 'no answer'], ['never-joined', 'never joined'], ['restarts', 'keeps restarting'], ['crash-loop', 'crash loop'], ['late', 'late heartbeat'], ['nat', 'NAT timeout'], ['unknown-boards', 'refused boards'], ['unheard', 'no gateway'], ['unchecked', 'not checked'], ['invalid-watch', 'invalid watch'], ['refused', 'token refused'], ['update', 'OTA update'], ['split', 'split cluster'], ['disk', 'disk full'], ['disk-failure', 'disk failure'], ['lost-data', 'lost data'], ['config', 'config file'], ['root', 'root certificate'], ['mesh', 'service mesh'], ['broker', 'MQTT broker'], ['delivery', 'alert delivery']]),
+  kinds: new Map([['failed', 'no answer'], ['never-joined', 'never joined'], ['restarts', 'keeps restarting'], ['crash-loop', 'crash loop'], ['late', 'late heartbeat'], ['nat', 'NAT timeout'], ['unknown-boards', 'refused boards'], ['unheard', 'no gateway'], ['unchecked', 'not checked'], ['invalid-watch', 'invalid watch'], ['refused', 'token refused'], ['update', 'OTA update'], ['split', 'split cluster'], ['disk', 'disk full'], ['disk-failure', 'disk failure'], ['lost-data', 'lost data'], ['config', 'config file'], ['root', 'root certificate'], ['mesh', 'service mesh'], ['local-name', '.local name'], ['lan-port', 'LAN port'], ['broker', 'MQTT broker'], ['delivery', 'alert delivery']]),
 
   // Boards and devices.
   neverJoined: 'never joined',

@@ -29,6 +29,11 @@ pub fn is_dual_stack(address: SocketAddr) -> bool {
     address.is_ipv6() && address.ip().is_unspecified()
 }
 
+/// Whether a socket that is bound to `listener` gets what is sent to `address`.
+pub fn covers(listener: SocketAddr, address: SocketAddr) -> bool {
+    listener.port() == address.port() && (listener.ip().is_unspecified() || listener.ip() == address.ip())
+}
+
 /// Prepares a socket that is about to be bound to `address`.
 ///
 /// # Errors

@@ -11,6 +11,8 @@ settings! {
         /// Announces the agent by multicast DNS, so that others [can join without an
         /// address](reference/servers.md#discovery-by-mdns).
         announce: bool;
+        /// Makes a server answer [`oven.local`](reference/lan.md#local-names) for the boards and their services in its network.
+        announce_boards: bool;
         /// File for the [audit log](reference/security.md#audit-log), rotated like `log_file`.
         audit_log: String;
         /// Up to four `HOST:PORT` at which [remote boards](reference/servers.md#the-board-port) reach the servers, for
@@ -32,6 +34,12 @@ settings! {
         /// [Gossip label](consul-users.md#members-and-gossip), at most 64 bytes. Members without the same label are
         /// ignored.
         label: String;
+        /// Port at which the agent answers [DNS for its network](reference/lan.md#dns-for-the-network), without recursors. 0 or -1
+        /// disables it.
+        lan_dns_port: i64 => range(-1, u16::MAX as i64, "Must be between 1 and 65535, or 0 to disable it");
+        /// Port at which the agent serves the [web UI to its network](reference/lan.md#the-web-ui), with HTTPS and a login. 0 or -1
+        /// disables it.
+        lan_ui_port: i64 => range(-1, u16::MAX as i64, "Must be between 1 and 65535, or 0 to disable it");
         /// Sends [alerts](alerts.md). Set it on all servers; it has no effect on clients.
         notify: Option<Notify> => reload;
         /// Runs [sidecar proxies inside the agent](mesh.md#the-agent-as-proxy).

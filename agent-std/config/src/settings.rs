@@ -16,6 +16,7 @@ use super::{
     connect::{self, Mesh},
     definitions, devices, dns,
     gossip::{self, GossipKey},
+    lan::{self, Lan},
     limits,
     load::{Definitions, Loaded},
     logging::{self as log_settings, level},
@@ -130,6 +131,8 @@ pub struct Settings {
     pub board_channel: bool,
     /// The port for remote boards: `lictor.board_port`, if this server accepts the channel.
     pub board_port: Option<u16>,
+    /// What this agent offers to the other hosts of its network.
+    pub lan: Lan,
     /// Where this agent hears devices that sleep, if it is a gateway for them (`lictor.devices`).
     pub devices: Option<DeviceGateway>,
     /// The MQTT broker whose devices this agent adds to the catalog (`lictor.devices.mqtt`).
@@ -246,7 +249,7 @@ impl Settings {
             let own = if check.output_max_size == OUTPUT_MAX_SIZE { max_size } else { check.output_max_size };
             check.output_max_size = own.min(max_size);
         }
-        Ok(Settings {
+        let mut settings = Settings {
             dev,
             server,
             bootstrap_expect,
@@ -296,6 +299,7 @@ impl Settings {
             mesh,
             board_channel,
             board_port,
+            lan: Lan::default(),
             devices,
             mqtt,
             notify,
@@ -303,7 +307,9 @@ impl Settings {
             warnings,
             given: GivenSettings::of(&all.0),
             keys,
-        })
+        };
+        settings.lan = lan::resolve(&mut settings)?;
+        Ok(settings)
     }
 }
 

@@ -9,6 +9,7 @@ use agent_api::{
 };
 use agent_base::{logging::Audit, model::QuerySource, product::Product};
 use agent_config::{Listen, Settings};
+use agent_health::Announced;
 use agent_rpc::{
     Rpc,
     acl::agent::{AgentResolver, AgentTokens},
@@ -21,8 +22,9 @@ use super::{
     StartError, activated_sockets, local::Local, ports::WebPorts, server::Running, wan_addresses::WanAddresses,
 };
 use crate::{
+    announcer::Announcer,
     driver::{AgentKind, Handle},
-    proxy, watches,
+    lan_ports, proxy, watches,
 };
 
 /// What the servers need.
@@ -36,6 +38,12 @@ pub(super) struct ApiParts<'a> {
     /// The server, if this agent is one.
     pub running: Option<&'a Arc<Running>>,
     pub security: &'a Security,
+}
+
+struct DnsPorts {
+    open: Vec<dns::Server>,
+    /// Set if `lictor.lan_dns_port` could not be opened.
+    lan_problem: Option<Announced>,
 }
 
 impl ApiParts<'_> {
@@ -78,7 +86,11 @@ impl ApiParts<'_> {
             tasks.spawn(proxy::in_agent::run(api.clone(), local.clone()));
         }
         self.serve_web(http, https, &api, tasks);
-        self.serve_dns(dns, rpc, gate)
+        let ui_problem = lan_ports::serve_ui(&api, self.security, tasks).err();
+        let DnsPorts { open, lan_problem } = self.serve_dns(dns, rpc, gate, tasks)?;
+        let announcer = Announcer::new(self.handle);
+        tasks.spawn(async move { _ = announcer.set(ui_problem.into_iter().chain(lan_problem)).await });
+        Ok(open)
     }
 
     fn serve_web(&self, http: Vec<Listener>, https: Vec<Listener>, api: &Api, tasks: &mut JoinSet<()>) {
@@ -110,13 +122,14 @@ impl ApiParts<'_> {
         activated: dns::Sockets,
         rpc: Rpc,
         gate: Option<Arc<dyn Resolver>>,
-    ) -> Result<Vec<dns::Server>, StartError> {
+        tasks: &mut JoinSet<()>,
+    ) -> Result<DnsPorts, StartError> {
         let ApiParts { config, local, .. } = self;
         let own = local.own.clone();
         let token: dns::CurrentToken = Arc::new(move || own.dns());
         let look_ups = dns::RpcSource::new(rpc, look_ups(config)).with_token(token.clone());
         let ports = if config.server {
-            open_dns(config, activated, local.dns_settings(), look_ups)?
+            open_dns(config, activated, local.dns_settings(), look_ups, tasks)?
         } else {
             let handle = self.handle.clone();
             let mut source =
@@ -124,7 +137,7 @@ impl ApiParts<'_> {
             if let Some(gate) = gate {
                 source = source.guarded_by(gate, token);
             }
-            open_dns(config, activated, local.dns_settings(), source)?
+            open_dns(config, activated, local.dns_settings(), source, tasks)?
         };
         for address in &config.dns {
             for network in ["udp", "tcp"] {
@@ -166,7 +179,8 @@ fn open_dns(
     activated: dns::Sockets,
     settings: watch::Receiver<Arc<dns::Settings>>,
     source: impl dns::Source,
-) -> Result<Vec<dns::Server>, StartError> {
+    tasks: &mut JoinSet<()>,
+) -> Result<DnsPorts, StartError> {
     let source = Arc::new(source);
     let workers = if config.server { std::thread::available_parallelism().map_or(1, |cores| cores.get()) } else { 1 };
     let mut ports = Vec::new();
@@ -176,11 +190,12 @@ fn open_dns(
         ports.push(opened.map_err(error)?);
     }
     if !(activated.udp.is_empty() && activated.tcp.is_empty()) {
-        let opened = dns::Server::on(activated, source, settings);
+        let opened = dns::Server::on(activated, source.clone(), settings.clone());
         let error = |source| StartError::Listen { what: "DNS", address: "systemd's socket".to_owned(), source };
         ports.push(opened.map_err(error)?);
     }
-    Ok(ports)
+    let lan_problem = lan_ports::serve_dns(config, settings, source, tasks).map(|port| ports.extend(port)).err();
+    Ok(DnsPorts { open: ports, lan_problem })
 }
 
 fn look_ups(config: &Settings) -> dns::LookupOptions {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use agent_config::{Settings, secret::Secret};
-use agent_rpc::{Rpc, authorizer::Resolver};
+use agent_rpc::{Rpc, acl::own_tokens::OwnTokens, authorizer::Resolver};
 use tokio::net::TcpListener;
 
 use super::startup::ServerParts;
@@ -65,6 +65,10 @@ impl Running {
     }
 
     pub async fn send_alerts(self: Arc<Self>, _: tokio::sync::watch::Receiver<Arc<Settings>>) {
+        match *self {}
+    }
+
+    pub async fn announce_boards(self: Arc<Self>, _: tokio::sync::watch::Receiver<Arc<Settings>>, _: Arc<OwnTokens>) {
         match *self {}
     }
 

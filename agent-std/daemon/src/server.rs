@@ -27,6 +27,7 @@ use agent_config::{Settings, secret::Secret};
 use agent_core::{agent::Command as AgentCommand, pool::MemberStatus};
 use agent_rpc::{
     self, Rpc, RpcError, ServerInfo,
+    acl::own_tokens::OwnTokens,
     authorizer::{AllowAll, Resolver, Tokens},
 };
 use agent_server::{
@@ -57,6 +58,8 @@ use super::{
     wan::Wan,
 };
 use crate::{
+    announcer::Announcer,
+    board_names,
     checks::trial,
     disk_probe::DiskState,
     driver::{AgentKind, Handle, Stopped},
@@ -423,6 +426,14 @@ impl Running {
     /// Sends alerts whenever `settings` ask for them. It never ends by itself.
     pub async fn send_alerts(self: Arc<Self>, settings: watch::Receiver<Arc<Settings>>) {
         notify::run(self.alerts.clone(), settings).await;
+    }
+
+    /// Answers multicast DNS for boards, if the settings ask for it. It then never ends by itself.
+    pub async fn announce_boards(self: Arc<Self>, settings: watch::Receiver<Arc<Settings>>, tokens: Arc<OwnTokens>) {
+        let Some(address) = self.alerts.config.lan.announce_boards else { return };
+        let (store, raft) = (self.server.store().clone(), self.raft.clone());
+        let (resolver, announcer) = (self.resolver(), Announcer::new(&self.alerts.handle));
+        board_names::run(board_names::Parts { address, settings, store, raft, resolver, tokens, announcer }).await;
     }
 
     /// Makes this server confirm its leave to the other servers, which do not take gossip's word for it.

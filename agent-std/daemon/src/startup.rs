@@ -236,6 +236,7 @@ impl Startup {
             tasks.spawn(super::tokens::pass_to_server(local.own.clone(), running.clone()));
             tasks.spawn(running.clone().send_alerts(local.settings()));
             tasks.spawn(running.clone().follow_blocked_endpoints(local.settings()));
+            tasks.spawn(running.clone().announce_boards(local.settings(), local.own.clone()));
         }
         tasks.spawn(recursors::follow(local.clone()));
         tasks.spawn(local.clone().repeat_first_runs());

@@ -48,6 +48,10 @@ pub enum ProblemKind {
     Root,
     /// A server runs without the service mesh.
     Mesh,
+    /// A server does not answer some `.local` names of boards and services.
+    LocalName,
+    /// An agent cannot open DNS or the web UI for its network.
+    LanPort,
     /// An agent has seen a duplicate name or ID, or a link that works in one direction only.
     Gossip,
     /// A gateway cannot connect to its MQTT broker.
@@ -129,6 +133,8 @@ impl ProblemKind {
             ProblemKind::Certificate => "certificate",
             ProblemKind::Root => "root certificate",
             ProblemKind::Mesh => "service mesh",
+            ProblemKind::LocalName => ".local name",
+            ProblemKind::LanPort => "LAN port",
             ProblemKind::Gossip => "gossip",
             ProblemKind::Broker => "MQTT broker",
             ProblemKind::Unheard => "no gateway",
@@ -203,6 +209,18 @@ pub enum Announced {
     MeshOff(String),
     /// The agent cannot use its config files. It has the name of the first file, if that is known.
     BadConfig(Option<String>),
+    /// The agent cannot open `lictor.lan_dns_port`.
+    LanDnsClosed(u16),
+    /// The agent cannot open `lictor.lan_ui_port`.
+    LanUiClosed(u16),
+    /// A server cannot use multicast DNS.
+    NoMulticast,
+    /// The token for DNS may read none of the boards that a server would announce.
+    NamesHidden,
+    /// Other hosts have `.local` names of boards or services. It has a list for users, if there is room.
+    NamesTaken(Option<String>),
+    /// Boards or services are past the limits of multicast DNS. It has a list for users, if there is room.
+    NamesLeftOut(Option<String>),
 }
 
 /// The value of a tag that has no details.
@@ -240,6 +258,12 @@ impl Announced {
                 "no_heartbeat" => Self::NoHeartbeat(DeliveryError::parse(value)),
                 "mesh_off" => Self::MeshOff(value.to_owned()),
                 "bad_config" => Self::BadConfig((value != YES).then(|| value.to_owned())),
+                "lan_dns_closed" => Self::LanDnsClosed(value.parse().ok()?),
+                "lan_ui_closed" => Self::LanUiClosed(value.parse().ok()?),
+                "mdns_off" => Self::NoMulticast,
+                "mdns_hidden" => Self::NamesHidden,
+                "mdns_taken" => Self::NamesTaken((value != YES).then(|| value.to_owned())),
+                "mdns_left_out" => Self::NamesLeftOut((value != YES).then(|| value.to_owned())),
                 _ => return None,
             })
         })
@@ -279,6 +303,12 @@ impl Announced {
             Self::NoHeartbeat(cause) => tag("no_heartbeat", cause.value().as_deref().unwrap_or(YES)),
             Self::MeshOff(setting) => tag("mesh_off", setting),
             Self::BadConfig(file) => tag("bad_config", file.as_deref().unwrap_or(YES)),
+            Self::LanDnsClosed(port) => tag("lan_dns_closed", &port.to_string()),
+            Self::LanUiClosed(port) => tag("lan_ui_closed", &port.to_string()),
+            Self::NoMulticast => tag("mdns_off", YES),
+            Self::NamesHidden => tag("mdns_hidden", YES),
+            Self::NamesTaken(names) => tag("mdns_taken", names.as_deref().unwrap_or(YES)),
+            Self::NamesLeftOut(names) => tag("mdns_left_out", names.as_deref().unwrap_or(YES)),
         }
     }
 
@@ -294,7 +324,7 @@ impl Announced {
                 std::mem::replace(cause, DeliveryError::Unknown) != DeliveryError::Unknown
             }
             Self::Denied(denied) => denied.shorten(),
-            Self::BadConfig(file) => file.take().is_some(),
+            Self::BadConfig(detail) | Self::NamesTaken(detail) | Self::NamesLeftOut(detail) => detail.take().is_some(),
             _ => false,
         }
     }
@@ -314,6 +344,10 @@ impl Announced {
                 | Self::ClockOff(_)
                 | Self::NoHeartbeat(_)
                 | Self::MeshOff(_)
+                | Self::NoMulticast
+                | Self::NamesHidden
+                | Self::NamesTaken(_)
+                | Self::NamesLeftOut(_)
         )
     }
 
@@ -400,8 +434,37 @@ impl Announced {
                 let advice = "`lictor reload` on that node, or its log, shows the error";
                 new(ProblemKind::Config, &format!("its config file{file} cannot be used. {advice}"))
             }
+            Self::LanDnsClosed(port) => new(ProblemKind::LanPort, &closed_port_text("DNS", port, "lan_dns_port")),
+            Self::LanUiClosed(port) => new(ProblemKind::LanPort, &closed_port_text("web UI", port, "lan_ui_port")),
+            Self::NoMulticast => new(ProblemKind::LocalName, {
+                "it announces no boards, because it cannot use multicast DNS. Its log says why"
+            }),
+            Self::NamesHidden => new(ProblemKind::LocalName, {
+                "it announces no boards, because its token for DNS is unknown, or may read none of them"
+            }),
+            Self::NamesTaken(names) => {
+                let names = names.as_deref().unwrap_or("the names in its log");
+                let text = format!("another host has {names}, so that is not announced. Rename the host, or the board or service");
+                new(ProblemKind::LocalName, &text)
+            }
+            Self::NamesLeftOut(names) => {
+                let names = names.as_deref().unwrap_or("some boards or services");
+                let text = format!(
+                    "it does not announce {names}. The limits are 2,000 boards, 8 services on each, and names of 62 letters, \
+                     digits, dashes or underscores"
+                );
+                new(ProblemKind::LocalName, &text)
+            }
         })
     }
+}
+
+/// Explains [`Announced::LanDnsClosed`] and [`Announced::LanUiClosed`].
+fn closed_port_text(what: &str, port: u16, setting: &str) -> String {
+    format!(
+        "its {what} for the network is off, because it could not open port {port}. Stop the program that has it, or set another \
+         lictor.{setting}. Then restart the agent"
+    )
 }
 
 /// Explains [`Announced::AddressGone`].
@@ -437,7 +500,7 @@ mod tests {
     use super::*;
 
     /// Tags as releases write them. Never rewrite these.
-    const RELEASED: [(&str, &str); 23] = [
+    const RELEASED: [(&str, &str); 30] = [
         ("split", "1"),
         ("disk_full", "1"),
         ("cert_ends", "2027-01-15T08:00:00Z"),
@@ -461,6 +524,13 @@ mod tests {
         ("clock_behind", "2027-01-15T08:00:00Z"),
         ("disk_stalled", "1"),
         ("data_lost", "1"),
+        ("lan_dns_closed", "53"),
+        ("lan_ui_closed", "8501"),
+        ("mdns_off", "1"),
+        ("mdns_hidden", "1"),
+        ("mdns_taken", "1"),
+        ("mdns_taken", "nas.local (10.0.0.2)"),
+        ("mdns_left_out", "a b on oven, pump and 2 more"),
     ];
 
     #[test]

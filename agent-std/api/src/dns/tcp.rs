@@ -40,6 +40,9 @@ pub(super) async fn accept<S: Source>(shared: Shared<S>, listener: TcpListener) 
             }
         };
         while tasks.try_join_next().is_some() {}
+        if !shared.settings.borrow().admits(from.ip()) {
+            continue;
+        }
         let Some(counted) = open.admit(from.ip()) else {
             log::debug!("dns: {} has too many open queries over TCP", from.ip());
             continue;

@@ -40,6 +40,9 @@ pub(super) async fn worker<S: Source>(mut shared: Shared<S>, socket: Arc<ReplySo
         if shared.settings.has_changed().unwrap_or(false) {
             settings = shared.settings.borrow_and_update().clone();
         }
+        if !settings.admits(from.ip()) {
+            continue;
+        }
         let query = &buf[..len];
         let measured = agent_base::metrics::dns_query(query);
         let mut known = Known::default();

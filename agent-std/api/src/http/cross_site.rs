@@ -13,7 +13,7 @@ use hyper::{
     http::{request::Parts, uri::Authority},
 };
 
-use super::Options;
+use super::{Audience, Options};
 
 impl Options {
     /// Refuses a request that another website may have caused. Returns the reason, or `None` if the request is
@@ -23,7 +23,8 @@ impl Options {
             return Some("A POST from a web page needs the header Content-Type: application/json".to_owned());
         }
         let settings = self.current();
-        if from.is_none() || !is_private(&settings) {
+        // Another website gains nothing at a port that always needs a token.
+        if from.is_none() || self.audience == Audience::Lan || !is_private(&settings) {
             return None;
         }
         let given = authority_of(parts)?;

@@ -47,7 +47,7 @@ use agent_rpc::Rpc;
 
 pub use cache::Cache;
 pub use listener::{Listener, serve};
-pub use options::Options;
+pub use options::{Audience, Options};
 pub use own_request::OwnAnswer;
 pub use secure::serve_secured;
 

@@ -27,10 +27,20 @@ pub struct Options {
     settings: watch::Receiver<Arc<Settings>>,
     acls: Option<Acls>,
     audit: Option<Arc<Audit>>,
+    pub(super) audience: Audience,
     /// Data that several users of the web UI share.
     pub(super) recent: NodeListCache,
     /// Requests that another default policy would refuse.
     pub(super) found: Arc<would_refuse::Found>,
+}
+
+/// For whom a port is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// The ports of `addresses` and `ports`, which are mostly for programs.
+    Programs,
+    /// `lictor.lan_ui_port`, which every host in the network reaches. It needs no client certificate, but always a token.
+    Lan,
 }
 
 /// Looks up what tokens may do with this agent.
@@ -46,7 +56,14 @@ impl fmt::Debug for Acls {
 impl Options {
     /// Creates options from the agent's configuration, which a reload may change.
     pub fn new(settings: watch::Receiver<Arc<Settings>>) -> Self {
-        Options { settings, acls: None, audit: None, recent: <_>::default(), found: <_>::default() }
+        Options {
+            settings,
+            acls: None,
+            audit: None,
+            audience: Audience::Programs,
+            recent: <_>::default(),
+            found: <_>::default(),
+        }
     }
 
     /// Turns ACLs on. `resolver` looks up what tokens may do with this agent. For requests to the cluster, the servers
@@ -60,6 +77,12 @@ impl Options {
     #[must_use]
     pub fn with_audit(self, audit: Arc<Audit>) -> Self {
         Options { audit: Some(audit), ..self }
+    }
+
+    /// Says for whom the port is.
+    #[must_use]
+    pub fn for_audience(self, audience: Audience) -> Self {
+        Options { audience, ..self }
     }
 
     /// Whether ACLs are on.

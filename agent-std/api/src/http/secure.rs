@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use super::{
-    Api, Listener, connection,
+    Api, Audience, Listener, connection,
     listener::{prepare, survive},
 };
 
@@ -38,7 +38,7 @@ pub async fn serve_secured(listener: impl Into<Listener>, security: Security, ap
                     let served = Api { peer: Some(from.ip()), ..api.clone() };
                     tokio::spawn(async move {
                         prepare(&stream);
-                        if let Some(stream) = of_network(stream, from, &security).await {
+                        if let Some(stream) = of_network(stream, from, &security, served.options.audience).await {
                             connection::serve(Box::new(stream) as Box<dyn Stream>, served).await;
                         }
                         drop(counted);
@@ -67,6 +67,7 @@ async fn of_network(
     mut stream: TcpStream,
     from: SocketAddr,
     security: &Security,
+    audience: Audience,
 ) -> Option<impl AsyncRead + AsyncWrite + Send + Unpin> {
     let opened = async {
         let mut first = [0];
@@ -76,7 +77,10 @@ async fn of_network(
             tls::part(&mut stream).await;
             return Err(io::Error::other("it speaks HTTP without TLS: begin the address with https://"));
         }
-        security.accept_web(stream).await
+        match audience {
+            Audience::Programs => security.accept_web(stream).await,
+            Audience::Lan => security.accept_browser(stream).await,
+        }
     };
     // Box it, because its memory is not needed after the handshake.
     let opened = Box::pin(security.in_web_time(opened)).await;

@@ -64,6 +64,15 @@ impl Security {
         begin(config, stream).await
     }
 
+    /// Like [`Security::accept_web`], but asks for no client certificate, whatever `verify_incoming` says.
+    ///
+    /// # Errors
+    /// As [`Security::accept`].
+    pub async fn accept_browser<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<IncomingTls<S>> {
+        let Some(config) = self.current().browsers.clone() else { return Err(no_certificate()) };
+        begin(config, stream).await
+    }
+
     /// Runs `work` with the time limit `limits.https_handshake_timeout`.
     pub async fn in_web_time<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         match self.current().given.https_handshake {

@@ -94,6 +94,8 @@ pub struct Current {
     of_files: Option<Arc<dyn ClientCertVerifier>>,
     /// For HTTPS.
     https: Option<Arc<ServerConfig>>,
+    /// For HTTPS without client certificates.
+    browsers: Option<Arc<ServerConfig>>,
     /// For connections to servers. `None`: they do not use TLS.
     pub calls: Option<Arc<ClientConfig>>,
     /// For connections of a server to itself, if it only accepts TLS but does not use TLS for connections to other
@@ -269,6 +271,7 @@ impl Current {
             first,
             of_files,
             https: server_config(&tls.https, https.roots.clone(), own(https), &[b"http/1.1"])?,
+            browsers: server_config(&tls.https, None, own(https), &[b"http/1.1"])?,
             calls,
             to_itself,
             checks: given.checks.clone().map(|name| ForChecks { roots: rpc.roots.clone(), own: own(rpc), name }),

@@ -8,7 +8,7 @@ use crate::cli::{
     CommandKind, Spec,
     client::{Client, ClientError, text},
     context::{Context, Outcome, single},
-    flags,
+    flags, qr_code,
 };
 
 pub(crate) const SPEC: Spec = Spec {
@@ -18,6 +18,7 @@ pub(crate) const SPEC: Spec = Spec {
     about: "Creates a token for the person NAME. It reads nodes, services, their health and their history, silences \
             alerts, and identifies and restarts boards. It can do nothing else. Each call creates another token, with \
             the policy lictor-on-call. The command needs acl:write.\n\n\
+            If the web UI has an address for other machines, it also prints a QR code, with which a phone logs in.\n\n\
             $ {cmd} acl on-call alice",
     kind: CommandKind::Leaf { flags: |command| flags::http_and_cluster(command).arg(flags::format()), run },
     ours: true,
@@ -66,7 +67,27 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.product.command(),
         text(&token, "AccessorID"),
     ));
+    offer_link(context, &client, text(&token, "SecretID"));
     Ok(())
+}
+
+/// Prints a link that logs in, and its QR code. Browsers send no fragment to a server, so the secret reaches no log.
+fn offer_link(context: &mut Context<'_>, client: &Client, secret: &str) {
+    let alerts = match client.read("/v1/internal/ui/list/alerts", &[]) {
+        Ok(alerts) => alerts,
+        Err(error) => return context.complain(&format!("Warning: there is no link for a phone: {error}")),
+    };
+    let Some(start) = alerts["Own"]["Link"].as_str() else {
+        let command = context.product.command();
+        return context.say(&format!(
+            "\nFor a QR code that logs in, the web UI needs an address: run `sudo {command} setup -lan`, or set lictor.ui_url."
+        ));
+    };
+    let link = format!("{}#token={secret}", one_line(start));
+    context.say(&format!("\nOn a phone, scan this code, or open its link. Both contain the secret:\n\n    {link}\n"));
+    if let Some(code) = qr_code::draw(&link, context.terminal.has_colours) {
+        context.say(&code);
+    }
 }
 
 /// Returns the policy, and creates it if it is missing.

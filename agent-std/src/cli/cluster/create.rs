@@ -14,7 +14,7 @@ use clap::ArgMatches;
 
 use super::{
     certificates::{self, AUTHORITY},
-    folder::{self, ALERTS_FILE, Acls, CHANNEL_FILE, Config, GATEWAY_FILE, Machine, Tokens},
+    folder::{self, ALERTS_FILE, Acls, CHANNEL_FILE, Config, GATEWAY_FILE, LAN_FILE, Machine, Tokens},
     running::{self, Running},
     shared::{self, Choices, Cluster},
     update,
@@ -124,7 +124,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             write(context, &folder, machine, &cluster)?;
         }
         if !exists && machine.is_server {
-            inherit_alerts(&folder, &configs, &own)?;
+            inherit_files(&folder, &configs, &own)?;
         }
         let added = add_files(&folder, &machine.name, gateways.contains(&machine))?;
         if !exists {
@@ -361,16 +361,17 @@ fn gateways<'a>(given: &[String], machines: &'a [Machine]) -> Result<Vec<&'a Mac
     given.iter().map(find).collect()
 }
 
-/// Gives a new server the file of `notify setup`, because any server may become the leader that sends alerts.
-fn inherit_alerts(folder: &Path, known: &[Config], own: &Path) -> Result<(), String> {
-    let mut files =
-        known.iter().filter(|config| config.is_server()).map(|config| folder.join(&config.name).join(ALERTS_FILE));
-    match files.find(|file| file.exists()) {
-        Some(file) if !own.join(ALERTS_FILE).exists() => {
-            folder::write(&own.join(ALERTS_FILE), &credentials(&file, &file.display().to_string())?)
+/// Gives a new server the files of `notify setup` and `setup -lan`, because any server may have to take over.
+fn inherit_files(folder: &Path, known: &[Config], own: &Path) -> Result<(), String> {
+    for name in [ALERTS_FILE, LAN_FILE] {
+        let mut files = known.iter().filter(|config| config.is_server()).map(|it| folder.join(&it.name).join(name));
+        if let Some(file) = files.find(|file| file.exists())
+            && !own.join(name).exists()
+        {
+            folder::write(&own.join(name), &credentials(&file, &file.display().to_string())?)?;
         }
-        _ => Ok(()),
     }
+    Ok(())
 }
 
 /// Writes the config files for boards and devices that a machine lacks, and returns their names. They are files of their

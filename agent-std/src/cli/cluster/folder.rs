@@ -44,6 +44,9 @@ pub(in crate::cli) const GATEWAY_FILE: &str = "gateway.hcl";
 /// The config file of a server that says where alerts go.
 pub(in crate::cli) const ALERTS_FILE: &str = "alerts.hcl";
 
+/// The config file of a server that opens it to its network. It is read early, so that the user's own settings count.
+pub(in crate::cli) const LAN_FILE: &str = "01-lan.hcl";
+
 /// The image that a board on a cable has last got, in its directory. It is made from the record.
 pub(in crate::cli) const BOARD_IMAGE: &str = "settings.img";
 

@@ -215,7 +215,11 @@ pub(in crate::cli) fn systemctl(args: &[&str]) -> Result<(), String> {
     run("systemctl", args)
 }
 
-fn run(program: &str, args: &[&str]) -> Result<(), String> {
+/// Runs a program of the system.
+///
+/// # Errors
+/// What it has printed.
+pub(in crate::cli) fn run(program: &str, args: &[&str]) -> Result<(), String> {
     let output = Command::new(program).args(args).stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("Error starting {program}: {}", io_error_text(&error)))?;
     if output.status.success() {

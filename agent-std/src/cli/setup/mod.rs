@@ -4,6 +4,7 @@
 //! Each step finds out whether it is done, so a repeated command continues an interrupted one.
 
 mod backups;
+mod lan;
 mod other_servers;
 mod own_services;
 mod plan;
@@ -19,6 +20,7 @@ use std::{
 };
 
 use agent_base::os;
+use agent_config::{Lan, Settings};
 use agent_health::storage::HAD_DATA_FILE;
 use clap::ArgMatches;
 use serde_json::Value;
@@ -54,7 +56,7 @@ pub(super) const SPEC: Spec = Spec {
             process of your own in the background.\n\n\
             The command can be repeated, and never overwrites a cluster. It then starts the server if that is not \
             running, and restarts it if its files in the cluster directory have changed.\n\n\
-            $ sudo {cmd} setup\n\
+            $ sudo {cmd} setup -lan\n\
             $ sudo {cmd} setup -restore=lictor-backup.tar",
     kind: CommandKind::Leaf {
         flags: |command| {
@@ -62,6 +64,10 @@ pub(super) const SPEC: Spec = Spec {
                 flags::text("bind", "address", {
                     "The IP address at which boards and other machines reach the server. The default is the one in this \
                      machine's network. An existing server moves there, with all its data."
+                }),
+                flags::switch("lan", {
+                    "Open the server to its own network: boards get .local names, and DNS and the web UI answer there. \
+                     -lan=false closes it again. Without this flag, it stays as it is, and a new server asks on a terminal."
                 }),
                 flags::text("restore", "path", {
                     "Put back what the server has lost, also on a new machine: from this file of `backup`, the newest \
@@ -77,7 +83,7 @@ pub(super) const SPEC: Spec = Spec {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
-    flags::excludes(matches, "stop", &["bind", "restore"])?;
+    flags::excludes(matches, "stop", &["bind", "lan", "restore"])?;
     if os::has_unix_sockets().is_err() || !cfg!(feature = "server") {
         return Err("This command needs the whole program, on Linux or macOS".into());
     }
@@ -85,17 +91,20 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return stop::own_server(context);
     }
     let bind = flags::value(matches, "bind").map(address::parse).transpose()?;
+    let lan_flag = matches.get_one::<bool>("lan").copied();
     let home = Home::find(context)?;
     let backup = flags::value(matches, "restore").map(|path| open_backup(context, path, &home)).transpose()?;
     let mut server = match &backup {
         Some(backup) => backup.put_files_back(context, home, bind)?,
-        None => plan::server(context, home, bind)?,
+        None => plan::server(context, home, bind, lan_flag)?,
     };
     if backup.is_some() {
         other_servers::check(&server)?;
     }
+    let is_new = !server.master_dir().join("agent.hcl").exists();
+    let wants_lan = lan::choice(context, lan_flag, bind.unwrap_or(server.record.address), is_new)?;
     let installed = server.record.installed.clone();
-    let was_started = start(context, &mut server, bind, backup.as_ref()).map_err(|why| match backup {
+    let was_started = start(context, &mut server, bind, wants_lan, backup.as_ref()).map_err(|why| match backup {
         Some(_) => format!(
             "{why}\n\nThe restore is not finished: fix that, and repeat this command. The restored settings may need a file or \
              a directory that this machine lacks. If a file or {} is damaged, move it away.",
@@ -113,7 +122,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if address::check_own(server.record.address).is_err() {
         return Err(address::how_to_follow(context, &server, "setup").into());
     }
-    report(context, &server, if was_started { "is running" } else { "was already running" });
+    let settings = install::settings(&server.config_dir())?;
+    lan::follow_with_resolver(context, &server, &settings);
+    report(context, &server, &settings, if was_started { "is running" } else { "was already running" });
     Ok(())
 }
 
@@ -147,6 +158,7 @@ fn start(
     context: &mut Context<'_>,
     server: &mut Server,
     bind: Option<IpAddr>,
+    wants_lan: Option<bool>,
     backup: Option<&Backup>,
 ) -> Result<bool, String> {
     write_files(context, server)?;
@@ -159,6 +171,7 @@ fn start(
     {
         relocate::write_files(context, server, wanted)?;
     }
+    lan::write_files(context, server, wants_lan)?;
     if backup.is_some() && server.record.moved_from.is_some() {
         server.record.moved_by_restore = true;
         server.save()?;
@@ -321,7 +334,7 @@ fn enable_acls(context: &Context<'_>, server: &Server) -> Result<(), String> {
     activated.map_err(|why| format!("{why}\nThe server's log: {}", control::log(context, server)))
 }
 
-fn report(context: &mut Context<'_>, server: &Server, state: &str) {
+fn report(context: &mut Context<'_>, server: &Server, settings: &Settings, state: &str) {
     let (address, command) = (server.record.address, context.product.command());
     context.say(&format!("{NAME} {state} on {address}, with TLS, ACLs and the encrypted channel for boards.\n"));
     let boot = match server.record.runner {
@@ -336,10 +349,16 @@ fn report(context: &mut Context<'_>, server: &Server, state: &str) {
         row(["Log", &control::log(context, server)]),
         row(["At boot", &boot]),
     ]));
-    match address.is_loopback() {
-        true => context.say("\nOnly emulated boards can reach this address."),
-        false => {
-            context.say(&format!("\nBoards store this address, so reserve {address} for this machine in your router."))
+    lan::report(context, server, settings);
+    if address.is_loopback() {
+        context.say("\nOnly emulated boards can reach this address.");
+    } else {
+        context.say(&format!("\nBoards store this address, so reserve {address} for this machine in your router."));
+        if settings.lan == Lan::default() {
+            let command = server.command(context);
+            context.say(&format!(
+                "Its names and its web UI are closed to this network. `{command} setup -lan` opens them."
+            ));
         }
     }
     if !fs::read_dir(folder::boards(&server.home.cluster()))

@@ -35,18 +35,35 @@ const LONGEST_SOCKET: usize = 103;
 ///
 /// # Errors
 /// The text says why the command cannot go on. Nothing was changed then.
-pub(super) fn server(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<Server, String> {
+pub(super) fn server(
+    context: &mut Context<'_>,
+    home: Home,
+    bind: Option<IpAddr>,
+    lan: Option<bool>,
+) -> Result<Server, String> {
+    let words = words(bind, lan);
     match Server::load(home.clone())? {
         Some(server) => {
-            server.check_rights(context, &bind.map_or("setup".to_owned(), |bind| format!("setup -bind={bind}")))?;
+            server.check_rights(context, &words)?;
             check_known(server)
         }
-        None => plan(context, home, bind),
+        None => plan(context, home, bind, &words),
     }
 }
 
+/// Returns the command with its flags, for messages that say how to repeat it.
+fn words(bind: Option<IpAddr>, lan: Option<bool>) -> String {
+    let bind = bind.map(|bind| format!(" -bind={bind}")).unwrap_or_default();
+    let lan = match lan {
+        Some(true) => " -lan",
+        Some(false) => " -lan=false",
+        None => "",
+    };
+    format!("setup{bind}{lan}")
+}
+
 /// Checks that a new server disturbs nothing, and only then writes its record.
-fn plan(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<Server, String> {
+fn plan(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>, words: &str) -> Result<Server, String> {
     let runner = if os::is_root() && control::has_service() { Runner::Systemd } else { Runner::User };
     // The user may have put a copy of the cluster directory back.
     let restored = master_config(&home)?;
@@ -84,7 +101,7 @@ fn plan(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<S
         let command = context.product.command();
         context.complain("Without sudo, the server runs as a process of your own, and does not start at boot.");
         if !ask::confirm(context, "Continue without sudo?")? {
-            return Err(format!("Nothing was changed. Run `sudo {command} setup`"));
+            return Err(format!("Nothing was changed. Run `sudo {command} {words}`"));
         }
     }
     if restored.is_none()

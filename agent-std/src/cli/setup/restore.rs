@@ -66,7 +66,7 @@ impl Backup {
                     home.path.display()
                 ));
             }
-            return plan::server(context, home, bind);
+            return plan::server(context, home, bind, None);
         };
         let known = if install::is_lost(&home.record()) { None } else { Server::load(home.clone())? };
         let (server, is_known) = match known {

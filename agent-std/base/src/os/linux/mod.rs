@@ -61,3 +61,16 @@ pub fn unacknowledged_bytes(stream: &TcpStream) -> io::Result<usize> {
         _ => Err(io::Error::last_os_error()),
     }
 }
+
+/// Opens the port of a multicast group beside other programs. It is bound to the group's address, so it takes no unicast
+/// datagrams away from them. It only receives on the interfaces on which it joins the group itself.
+///
+/// # Errors
+/// The system's error.
+pub fn shared_group_socket(group: std::net::SocketAddrV4) -> io::Result<socket2::Socket> {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::DGRAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.set_multicast_all_v4(false)?;
+    socket.bind(&group.into())?;
+    Ok(socket)
+}

@@ -43,3 +43,16 @@ pub fn limit_confirmation(_stream: &TcpStream, _limit: Duration) -> io::Result<(
 pub fn unacknowledged_bytes(_stream: &TcpStream) -> io::Result<usize> {
     Err(io::ErrorKind::Unsupported.into())
 }
+
+/// Opens the port of a multicast group beside other programs. Only Linux can send from a socket that is bound to the group.
+///
+/// # Errors
+/// The system's error.
+pub fn shared_group_socket(group: std::net::SocketAddrV4) -> io::Result<socket2::Socket> {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::DGRAM, None)?;
+    socket.set_reuse_address(true)?;
+    #[cfg(unix)]
+    socket.set_reuse_port(true)?;
+    socket.bind(&std::net::SocketAddrV4::new(std::net::Ipv4Addr::UNSPECIFIED, group.port()).into())?;
+    Ok(socket)
+}

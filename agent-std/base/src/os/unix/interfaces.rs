@@ -1,6 +1,9 @@
 //! Network interfaces.
 
-use std::{io, net::IpAddr};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+};
 
 use nix::{
     ifaddrs::getifaddrs,
@@ -57,4 +60,10 @@ pub fn interface_number(name: &str) -> Option<u32> {
 fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
     let ipv4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
     ipv4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
+}
+
+/// Returns the name of the program that listens at an address. Only root sees the programs of other users.
+pub fn program_at(address: SocketAddr) -> Option<String> {
+    let all = listeners::get_all().ok()?.into_iter();
+    all.filter(|listener| crate::bind::covers(listener.socket, address)).map(|listener| listener.process.name).min()
 }

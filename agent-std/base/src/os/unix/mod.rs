@@ -36,7 +36,7 @@ pub use tokio::{
 };
 
 pub use self::{
-    interfaces::{interface_addresses, interface_number},
+    interfaces::{interface_addresses, interface_number, program_at},
     programs::{PipeReceiver, ProcessTree, become_program, ended_by, pipe, service_has_ended, shell},
     reply_socket::{MAX_SHARING, QueriedAddress, ReplySocket},
     running_program::RunningProgram,

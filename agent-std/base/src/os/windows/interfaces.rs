@@ -38,3 +38,8 @@ pub fn interface_addresses() -> io::Result<Vec<InterfaceAddress>> {
 pub fn interface_number(name: &str) -> Option<u32> {
     get_if_addrs().ok()?.into_iter().find(|found| found.name == name)?.index
 }
+
+/// Returns `None`: only `setup` needs the program that listens at an address, and it does not run on Windows.
+pub fn program_at(_address: std::net::SocketAddr) -> Option<String> {
+    None
+}

@@ -35,7 +35,7 @@ use crate::os::powershell::joined;
 
 pub use self::{
     file_traits::{DirBuilderExt, FileExt, OpenOptionsExt},
-    interfaces::{interface_addresses, interface_number},
+    interfaces::{interface_addresses, interface_number, program_at},
     programs::{PipeReceiver, ProcessTree, RunningProgram, become_program, ended_by, pipe, shell},
     reply_socket::{MAX_SHARING, QueriedAddress, ReplySocket},
     rights::{make_private, open_private, protect_data_dir},
