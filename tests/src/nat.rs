@@ -32,6 +32,7 @@ use crate::{
     ether::{Conditions, Port, Switch},
     hosts,
     http::text,
+    process::Process,
     qemu::{Board, Model, Network},
     subject::Program,
 };
@@ -91,7 +92,12 @@ impl Namespace {
     fn new() -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let holder = hosts::hold("namespace", &["--net"], "ip link set lo up", folder.path(), hosts::LIFE)?;
-        Ok(Namespace(Arc::new(File::open(format!("/proc/{}/ns/net", holder.id()))?)))
+        Namespace::of(&holder)
+    }
+
+    /// Returns that of a process.
+    pub fn of(process: &Process) -> Result<Self> {
+        Ok(Namespace(Arc::new(File::open(format!("/proc/{}/ns/net", process.id()))?)))
     }
 
     /// Runs `work` here. Its threads and processes stay here.
@@ -125,7 +131,7 @@ impl Namespace {
     }
 
     /// Connects a new interface to `switch`.
-    fn plug(&self, name: &'static str, address: Ipv4Addr, switch: &Switch) -> Result<Port> {
+    pub fn plug(&self, name: &'static str, address: Ipv4Addr, switch: &Switch) -> Result<Port> {
         let mac = mac(address);
         self.shell(&format!(
             "ip tuntap add {name} mode tap; ip link set {name} address {mac} up; ip address add {address}/24 dev {name}"

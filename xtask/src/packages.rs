@@ -32,9 +32,9 @@ pub const CHROMIUM: [Package; 3] = [
     Package { name: "chromium-headless-shell", provides: "chromium-headless-shell" },
     Package { name: "chromium-driver", provides: "chromedriver" },
 ];
-/// The reverse proxy of `docs/on-call.md`.
+/// The reverse proxy of `docs/reference/reverse-proxy.md`.
 pub const CADDY: Package = Package { name: "caddy", provides: "caddy" };
-/// Forwards names to the agent, as `docs/machine.md` shows.
+/// Forwards names to the agent, as `docs/reference/resolvers.md` shows.
 pub const DNSMASQ: Package = Package { name: "dnsmasq-base", provides: "dnsmasq" };
 /// Another resolver that does so.
 pub const UNBOUND: Package = Package { name: "unbound", provides: "/usr/sbin/unbound" };
@@ -112,13 +112,11 @@ pub const C_FIRMWARE: [Package; 7] = [
     Package { name: "picolibc-riscv64-unknown-elf", provides: "/usr/lib/picolibc/riscv64-unknown-elf" },
 ];
 
-/// What the long tests with unfriendly routers need: firmware in C, and multicast DNS for Linux.
-pub const UNFRIENDLY_NETWORKS: [Package; 9] = {
-    let [cmake, make, arm, newlib, cpp, riscv, picolibc] = C_FIRMWARE;
-    let avahi = Package { name: "avahi-daemon", provides: "avahi-daemon" };
-    let resolver = Package { name: "libnss-mdns", provides: "/usr/share/doc/libnss-mdns" };
-    [cmake, make, arm, newlib, cpp, riscv, picolibc, avahi, resolver]
-};
+/// Multicast DNS for Linux.
+pub const AVAHI: [Package; 2] = [
+    Package { name: "avahi-daemon", provides: "avahi-daemon" },
+    Package { name: "libnss-mdns", provides: "/usr/share/doc/libnss-mdns" },
+];
 
 /// Knot's DNS client.
 pub const KDIG: Package = Package { name: "knot-dnsutils", provides: "kdig" };

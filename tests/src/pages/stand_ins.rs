@@ -17,7 +17,7 @@ start() {
   install -d -o lictor /run/lictor
   eval "$(value lictor.service ExecStartPre; value lictor.service Environment)"
   eval "set -- $(value lictor.service ExecStart)"
-  (umask 077; exec env -i PATH="$PATH" setsid setpriv --reuid=lictor --regid=lictor --clear-groups "$@") </dev/null >>/var/log/lictor.log 2>&1 &
+  (umask 077; exec env -i PATH="$PATH" setsid setpriv --reuid=lictor --regid=lictor --clear-groups --inh-caps=+net_bind_service --ambient-caps=+net_bind_service "$@") </dev/null >>/var/log/lictor.log 2>&1 &
   echo $! > /run/lictor.pid
   until curl -s -o /dev/null http://127.0.0.1:8500/; do runs || { cat /var/log/lictor.log >&2; exit 1; }; sleep 0.1; done
 }
@@ -101,3 +101,10 @@ server = http.server.ThreadingHTTPServer(("127.0.0.1", 443), Receiver)
 server.socket = tls.wrap_socket(server.socket, server_side=True)
 open("alerts", "w").write("listening\n")
 server.serve_forever()'"#;
+
+/// Lets this machine resolve `.local` names, once [`AVAHI`] runs.
+pub const USE_AVAHI: &str = "printf '[server]\\nenable-dbus=no\\nuse-ipv6=no\\n' > /etc/avahi/avahi-daemon.conf && \
+    echo 'hosts: files mdns4_minimal [NOTFOUND=return] dns' > /etc/nsswitch.conf && : > /etc/resolv.conf";
+
+/// The real Avahi, with the name of its machine. It runs until it is stopped.
+pub const AVAHI: &str = "avahi-daemon --no-chroot --no-drop-root --no-rlimits 2>avahi.log";

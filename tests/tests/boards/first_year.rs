@@ -2,9 +2,9 @@
 //! manual, and then one thing after the other goes wrong. After each, an outage of a watched host must reach the phone.
 
 mod card;
-mod household;
-mod machine;
-mod packages;
+pub mod household;
+pub mod machine;
+pub mod packages;
 mod router;
 
 use std::{
@@ -17,7 +17,7 @@ use agent_tests::{Result, pages::has_lines, released::V0_3, skip, wait};
 use self::household::{Household, section};
 
 /// The limit of each step. The processor is emulated, and systemd waits two minutes for a network.
-const TIMEOUT: Duration = Duration::from_secs(240);
+pub const TIMEOUT: Duration = Duration::from_secs(240);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
 const ADD_PUMP: &str = "lictor device setup -board=emulated -remote -site=cabin pump";
@@ -71,13 +71,17 @@ fn first_day(home: &mut Household) -> Result<()> {
     pi.run("for board in oven pump; do lictor silence $board -problem=restarts -until=30d -reason=storms; done")?;
     // The server's own agent has this service, so no snapshot can restore it.
     pi.run("lictor services register -name=web -port=80 -tcp")?;
-    pi.write("/etc/lictor/ui.hcl", &section("docs/on-call.md", Some("Give the web UI an address"))?[0].text)?;
+    pi.write(
+        "/etc/lictor/ui.hcl",
+        &section("docs/reference/reverse-proxy.md", Some("Give the web UI an address"))?[0].text,
+    )?;
     pi.run("sudo lictor notify setup -after=10s && sync")?;
     home.recovers()
 }
 
 fn careless_proxy(home: &mut Household) -> Result<()> {
-    let checks = section("docs/on-call.md", Some("Encrypt it"))?.pop().ok_or("the guide has no check")?.text;
+    let checks =
+        section("docs/reference/reverse-proxy.md", Some("Encrypt it"))?.pop().ok_or("the guide has no check")?.text;
     let checks = checks.replace("https://", "--silent --resolve lictor.example.com:80:10.0.0.1 http://");
     let host = "proxy_set_header Host $host;";
     let both = format!("{host} proxy_set_header X-Forwarded-For $remote_addr;");
@@ -155,6 +159,7 @@ fn new_address(home: &mut Household) -> Result<()> {
     home.pi.shows("dig +short @127.0.0.1 -p 8600 server-1.node.consul", "10.0.0.7")?;
     home.pi.shows("lictor operator raft list-peers", "server-1 … 10.0.0.7:8300 leader…")?;
     home.pi.prints("lictor kv get colour", "blue")?;
+    home.pi.shows("getent hosts oven.local", "10.0.0.7 oven.local")?;
     home.recovers()
 }
 
@@ -229,6 +234,9 @@ fn upgrade(home: &mut Household) -> Result<()> {
                  lictor device setup -stop lamp && lictor setup -stop";
     home.pi.run(&format!("{AS_COLLEAGUE} sh -c '{trial}'"))?;
     home.former_texts = &[
+        ("lictor setup -lan", "lictor setup"),
+        ("The web UI is at https://10.0.0.1:8501/ui/", ""),
+        ("oven.local", "raspberrypi.local"),
         ("device stop", "device setup -stop"),
         ("device start", "device setup"),
         ("sudo lictor backup lictor-backup.tar", "lictor snapshot save first.snap"),

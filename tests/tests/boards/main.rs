@@ -28,6 +28,8 @@ mod fleet;
 #[cfg(feature = "long")]
 mod hardware;
 #[cfg(feature = "long")]
+mod home_network;
+#[cfg(feature = "long")]
 mod load_balancer;
 #[cfg(feature = "long")]
 mod nucleo;
@@ -69,6 +71,7 @@ mod rollouts;
 #[cfg(feature = "long")]
 mod secure_updates;
 mod setup;
+mod setup_lan;
 mod site;
 #[cfg(feature = "long")]
 mod templates;

@@ -10,7 +10,7 @@ use agent_tests::{
         Step::{
             HasPackage, Instead, IsPrintedBy, Prints, PrintsAtOnce, Runs, Shows, ShowsInstead, Skips, StartsInstead,
         },
-        stand_ins::{NTFY, NTFY_NAME},
+        stand_ins::{AVAHI, NTFY, NTFY_NAME, USE_AVAHI},
     },
     qemu, subject,
 };
@@ -44,6 +44,9 @@ fn the_first_page_works_as_printed_and_the_cluster_grows() {
         ("", Instead(ONE, NTFY_NAME)),
         ("", StartsInstead(ONE, NTFY)),
         ("", HasPackage(SERVERS)),
+        // It is the laptop, until the cluster grows.
+        ("", Instead(&["server-2"], USE_AVAHI)),
+        ("", StartsInstead(&["server-2"], AVAHI)),
     ];
     let steps = [&machines, TUTORIAL.steps].concat().leak();
     Part { steps, ..TUTORIAL }.follow_with(&[], &[STATUS, HISTORY, BOARD_COMMANDS, GROW]).unwrap();
@@ -85,6 +88,7 @@ const TUTORIAL: Part = Part {
         ("", ShowsInstead("server-1", "curl --fail -s http://127.0.0.1:8500/ui/", "<title>")),
         ("sudo lictor backup", PrintsAtOnce("server-1")),
         ("", Instead(ONE, "test -z \"$(find /opt/home/.local ! -user reader)\"")),
+        ("ping", Prints("server-2")),
     ],
 };
 
@@ -155,5 +159,9 @@ const GROW: Part = Part {
         ("", ShowsInstead("server-2", "sudo lictor kv put -token-file=management-token leader elected", "Success")),
         ("", ShowsInstead("server-2", "sudo lictor device restart -token-file=management-token oven", "has restarted")),
         ("", ShowsInstead("server-3", "dig +short @127.0.0.1 -p 8600 thermo.service.consul", "10.0.0.1")),
+        // No cache has this name yet.
+        ("", ShowsInstead("server-2", "getent hosts thermo.local", "10.0.0.1")),
+        ("", ShowsInstead("server-2", "dig +short @10.0.0.3 oven.node.consul", "10.0.0.1")),
+        ("", Instead(&["server-2"], "! sudo lictor status -token-file=management-token | grep -F .local")),
     ],
 };

@@ -27,6 +27,7 @@ mod ui_access;
 mod ui_acls;
 mod ui_history;
 mod ui_keys;
+mod ui_lan;
 #[cfg(feature = "long")]
 mod ui_large;
 mod ui_live;

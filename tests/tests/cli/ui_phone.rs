@@ -1,4 +1,4 @@
-//! The web UI behind Caddy, with the files of `docs/on-call.md`: an alert leads to its page, and nothing is open without a token.
+//! The web UI behind Caddy, with the files of `docs/reference/reverse-proxy.md`: an alert leads to its page, and nothing is open without a token.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -27,7 +27,7 @@ const PATHS: [&str; 5] =
 
 /// Returns the file of the page in this language, for our address.
 fn file(language: &str, authority: &str) -> Result<String> {
-    let blocks = blocks(&fs::read_to_string(root().join("docs/on-call.md"))?);
+    let blocks = blocks(&fs::read_to_string(root().join("docs/reference/reverse-proxy.md"))?);
     let block = blocks.iter().find(|block| block.language.as_deref() == Some(language)).ok_or("no such block")?;
     Ok(block.text.replace("lictor.example.com", authority))
 }

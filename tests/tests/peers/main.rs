@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod board_names;
 mod dial;
 #[cfg(feature = "long")]
 mod home_assistant;

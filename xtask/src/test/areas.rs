@@ -131,6 +131,7 @@ pub const MODULES: &[Module] = &[
     module("dial", Peers, 10),
     module("lookups", Peers, 30),
     module("mdns", Peers, 10),
+    module("board_names", Peers, 40),
     module("mesh_proxy", Peers, 100),
     module("metrics", Cli, 45),
     // On a slow machine, its pools need more than their share of the processors, and boards then miss their probes.
@@ -193,12 +194,15 @@ pub const MODULES: &[Module] = &[
     Module { name: "terraform", area: Cli, seconds: 40, alone: false, long: true },
     module("tls_peers", Peers, 40),
     module("setup", Boards, 200),
+    module("setup_lan", Boards, 70),
     module("tutorial", Boards, 85),
     // It builds the packages of two releases, and boots a virtual machine several times.
     Module { name: "first_year", area: Boards, seconds: 3600, alone: true, long: true },
+    Module { name: "home_network", area: Boards, seconds: 1200, alone: true, long: true },
     // It waits for a heartbeat deadline.
     Module { name: "two_sites", area: Boards, seconds: 200, alone: false, long: true },
     module("ui_access", Cli, 55),
+    module("ui_lan", Cli, 15),
     module("ui_acls", Cli, 40),
     module("on_call", Servers, 5),
     module("watched_hosts", Servers, 80),
@@ -273,13 +277,12 @@ impl Module {
     pub fn packages_at_full_length(&self) -> &'static [Package] {
         match self.name {
             "alerts" | "site" => &[packages::ALERTMANAGER],
-            "c_archive" | "pico_sdk" => &packages::C_FIRMWARE,
+            "c_archive" | "pico_sdk" | "unfriendly_routers" => &packages::C_FIRMWARE,
             "load_balancer" => &[packages::HAPROXY],
             "package" | "processors" => &packages::PACKAGES,
             "patroni" => &packages::PATRONI,
-            "first_year" => &packages::VIRTUAL_MACHINE,
+            "first_year" | "home_network" => &packages::VIRTUAL_MACHINE,
             "ui_phone" => &[packages::CADDY],
-            "unfriendly_routers" => &packages::UNFRIENDLY_NETWORKS,
             "windows" => &packages::WINE,
             _ => &[],
         }
@@ -287,7 +290,7 @@ impl Module {
 
     /// Whether it runs `cargo xtask package`, which replaces the files that an earlier run has packed.
     pub fn packs(&self) -> bool {
-        ["c_archive", "first_year", "package", "processors", "windows"].contains(&self.name)
+        ["c_archive", "first_year", "home_network", "package", "processors", "windows"].contains(&self.name)
     }
 
     /// Whether it may start other firmware than the default one of the smallest board.

@@ -185,6 +185,7 @@ pub fn packages_of(areas: &[Area], starts_agents: bool) -> Vec<Package> {
     if areas.contains(&Area::Boards) {
         needed.extend(packages::C_TESTS);
         needed.extend([packages::NFT, packages::UDHCPC]);
+        needed.extend(packages::AVAHI);
     }
     if areas.contains(&Area::Boards) || areas.contains(&Area::Lints) {
         needed.extend(firmware::QEMU);

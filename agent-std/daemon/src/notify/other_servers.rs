@@ -32,7 +32,7 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(3);
 const DIFFERS: &str = "its receiver or ui_url differs from that of other servers, so alerts depend on which one leads. \
-                       Install the same alerts.hcl and ui.hcl on all servers, and reload them";
+                       Install the same alerts.hcl, 01-lan.hcl and ui.hcl on all servers, and reload them";
 
 /// The reply of `Notify.Test`.
 #[derive(Default, Serialize, Deserialize)]

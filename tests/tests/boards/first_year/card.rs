@@ -8,9 +8,10 @@ use std::{
 
 use agent_tests::{Result, cli::output, peers::root};
 
-/// The machine has no internet, so it also has what the manual installs.
+/// The machine has no internet, so it also has what the manual installs. Avahi runs and systemd-resolved does not, as on a Raspberry Pi.
 const PACKAGES: &str = "systemd-sysv,udev,dbus,sudo,adduser,ca-certificates,curl,iproute2,e2fsprogs,linux-image-cloud-amd64,\
-                        qemu-guest-agent,qemu-system-arm,bind9-dnsutils,nginx";
+                        qemu-guest-agent,qemu-system-arm,bind9-dnsutils,nginx,iputils-ping,avahi-daemon,avahi-utils,\
+                        libnss-mdns,systemd-resolved";
 
 /// Runs once in the new system.
 const CONFIGURE: &str = r#"set -e
@@ -19,16 +20,18 @@ useradd --create-home --shell /bin/bash colleague
 echo 'pi,colleague ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/users
 echo raspberrypi > /etc/hostname
 echo '127.0.0.1 localhost raspberrypi' > /etc/hosts
+rm -f /etc/resolv.conf
 echo 'nameserver 10.0.0.254' > /etc/resolv.conf
 printf '[Match]\nType=ether\n[Network]\nDHCP=ipv4\n[DHCPv4]\nClientIdentifier=mac\n' > /etc/systemd/network/lan.network
 echo 'APT::Get::Assume-Yes "true";' > /etc/apt/apt.conf.d/yes
-systemctl enable systemd-networkd
+systemctl enable systemd-networkd avahi-daemon
+systemctl disable systemd-resolved
 systemctl mask apt-daily.timer apt-daily-upgrade.timer
 rm -rf /etc/apt/sources.list /var/lib/apt/lists/* /var/cache/apt/archives/*.deb"#;
 
 /// Returns the directory with the system. It is installed once, from the mirror of this machine.
 pub fn system() -> Result<PathBuf> {
-    let system = root().join("target/first-year-debian");
+    let system = root().join("target/debian-card");
     if system.exists() {
         return Ok(system);
     }

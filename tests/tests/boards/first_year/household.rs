@@ -14,11 +14,13 @@ use agent_tests::{
 };
 
 use super::{
-    TIMEOUT, card,
-    machine::{DISK, Machine},
+    TIMEOUT,
+    machine::Machine,
     router::{self, Router},
 };
 
+/// The number of the server's machine.
+const PI: u8 = 1;
 /// Prints what the user has set up, without times and without what a new machine may change. All tokens are on one line,
 /// and so are all keys, so that an additional one makes a difference.
 const INVENTORY: &str = r#"lictor status | grep -v -e ^Versions -e restart
@@ -54,24 +56,24 @@ pub struct Household {
 }
 
 impl Household {
-    /// Boots a new machine, which gets the address 10.0.0.1. For `packages`, see [`card::write`].
+    /// Boots a new machine, which gets the address 10.0.0.1. For `packages`, see [`Machine::new`].
     pub fn new(packages: &[(&str, &Path)]) -> Result<Self> {
         let mut router = Router::new()?;
         router.lease("10.0.0.1")?;
-        Ok(Household { pi: new_machine(&router, packages)?, router, former_texts: &[], outages: 0 })
+        Ok(Household { pi: Machine::new(&router, PI, packages)?, router, former_texts: &[], outages: 0 })
     }
 
     /// Replaces the machine by one with a new disk.
     pub fn replace_machine(&mut self, packages: &Path) -> Result<()> {
         self.pi.cut_power()?;
-        self.pi = new_machine(&self.router, &[(".", packages)])?;
+        self.pi = Machine::new(&self.router, PI, &[(".", packages)])?;
         Ok(())
     }
 
     /// Cuts the power, and boots with this time on the clock.
     pub fn power_cut(&mut self, clock: SystemTime) -> Result<()> {
         self.pi.cut_power()?;
-        self.pi = Machine::boot(&self.router, clock)?;
+        self.pi = Machine::boot(&self.router, PI, clock)?;
         Ok(())
     }
 
@@ -159,12 +161,4 @@ pub fn section(page: &str, heading: Option<&str>) -> Result<Vec<Block>> {
     let Some(heading) = heading else { return Ok(blocks(&text)) };
     let found = text.split("\n## ").find(|section| section.lines().next() == Some(heading));
     Ok(blocks(found.ok_or_else(|| format!("{page} has no section {heading:?}"))?))
-}
-
-fn new_machine(router: &Router, packages: &[(&str, &Path)]) -> Result<Machine> {
-    card::write(&router.path(DISK), packages)?;
-    let machine = Machine::boot(router, SystemTime::now())?;
-    machine.write("/etc/ssl/certs/ca-certificates.crt", fs::read(router.path("ntfy/consul-agent-ca.pem"))?)?;
-    machine.shows("ip route", "default via 10.0.0.254…")?;
-    Ok(machine)
 }

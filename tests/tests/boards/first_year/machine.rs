@@ -3,8 +3,10 @@
 //! Commands reach it through QEMU's guest agent, which needs no network.
 
 use std::{
+    fs,
     io::{BufRead as _, BufReader, Write as _},
     os::unix::net::UnixStream,
+    path::Path,
     thread,
     time::{Duration, SystemTime},
 };
@@ -13,10 +15,11 @@ use agent_tests::{Result, http::text, pages::has_lines, process::Process, wait};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-use super::{TIMEOUT, card, router::Router};
+use super::{
+    TIMEOUT, card,
+    router::{self, Router},
+};
 
-/// The file with its disk, in the folder of the router.
-pub const DISK: &str = "card.img";
 /// The processor is emulated, so frequent requests would slow the machine down.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -26,8 +29,20 @@ pub struct Machine {
 }
 
 impl Machine {
+    /// Boots the machine `number` with a new disk, and waits for its network. For `packages`, see [`card::write`].
+    pub fn new(router: &Router, number: u8, packages: &[(&str, &Path)]) -> Result<Self> {
+        card::write(&router.path(&format!("card{number}.img")), packages)?;
+        let machine = Machine::boot(router, number, SystemTime::now())?;
+        machine.write("/etc/ssl/certs/ca-certificates.crt", fs::read(router.path("ntfy/consul-agent-ca.pem"))?)?;
+        machine.shows("ip route", "default via 10.0.0.254…")?;
+        Ok(machine)
+    }
+
     /// Switches it on with this time on its clock, and waits until a user could log in.
-    pub fn boot(router: &Router, clock: SystemTime) -> Result<Self> {
+    pub fn boot(router: &Router, number: u8, clock: SystemTime) -> Result<Self> {
+        let (port, mac) = (format!("port{number}"), router::mac(number));
+        router
+            .run(&format!("ip link show {port} || ip tuntap add {port} mode tap; ip link set {port} master lan up"))?;
         let system = card::system()?.display().to_string();
         let date = format!("$(date --utc --date=@{} +%FT%T)", clock.duration_since(SystemTime::UNIX_EPOCH)?.as_secs());
         // systemd replaces a date before its own release, unless that is on the command line. Linux refuses a time
@@ -38,13 +53,14 @@ impl Machine {
             "exec qemu-system-x86_64 -nodefaults -display none -serial stdio -accel tcg -smp 2 -m 1024 \
              -rtc base={date} -kernel '{system}/vmlinuz' -initrd '{system}/initrd.img' \
              -append 'root=/dev/vda rw console=ttyS0 quiet mitigations=off {forced}' \
-             -drive file={DISK},format=raw,if=virtio -device virtio-rng-pci \
-             -netdev tap,id=lan,ifname=lan,script=no,downscript=no -device virtio-net-pci,netdev=lan,romfile= \
-             -chardev socket,id=agent,path=agent.sock,server=on,wait=off -device virtio-serial \
+             -drive file=card{number}.img,format=raw,if=virtio -device virtio-rng-pci \
+             -netdev tap,id=lan,ifname={port},script=no,downscript=no -device virtio-net-pci,netdev=lan,mac={mac},romfile= \
+             -chardev socket,id=agent,path=agent{number}.sock,server=on,wait=off -device virtio-serial \
              -device virtserialport,chardev=agent,name=org.qemu.guest_agent.0"
         );
-        let qemu = Process::start("the machine", router.shell(&line), &router.path("console.log"))?;
-        let guest_agent = wait::until("QEMU", TIMEOUT, || Ok(UnixStream::connect(router.path("agent.sock"))?))?;
+        let qemu = Process::start("the machine", router.shell(&line), &router.path(&format!("console{number}.log")))?;
+        let socket = router.path(&format!("agent{number}.sock"));
+        let guest_agent = wait::until("QEMU", TIMEOUT, || Ok(UnixStream::connect(&socket)?))?;
         guest_agent.set_read_timeout(Some(TIMEOUT))?;
         let machine = Machine { qemu, guest_agent };
         machine.call("guest-ping", &json!({}))?;

@@ -8,12 +8,14 @@ use std::{
     time::Duration,
 };
 
-use agent_tests::{Result, cli::output, hosts, pages::stand_ins::NTFY, process::Process, subject::Program};
+use agent_tests::{
+    Result, cli::output, hosts, nat::Namespace, pages::stand_ins::NTFY, process::Process, subject::Program,
+};
 use tempfile::TempDir;
 
 /// Time after which the namespace ends, even if the test was killed.
 const LIFE: Duration = Duration::from_secs(2 * 3600);
-const NETWORK: &str = "ip link set lo up && ip tuntap add lan mode tap && ip link set lan up && \
+const NETWORK: &str = "ip link set lo up && ip link add lan address 52:54:00:00:00:fe type bridge && ip link set lan up && \
                        for host in 254 3; do ip address add 10.0.0.$host/24 dev lan; done";
 
 /// Returns the names and addresses of the NAS and the cameras. Each outage has its own host, because one that fails every few
@@ -21,6 +23,11 @@ const NETWORK: &str = "ip link set lo up && ip tuntap add lan mode tap && ip lin
 pub fn hosts() -> impl Iterator<Item = (String, String)> {
     let cameras = (11..=24).map(|number| (format!("camera-{number}"), format!("10.0.0.{number}")));
     [("nas".to_owned(), "10.0.0.2".to_owned())].into_iter().chain(cameras)
+}
+
+/// Returns the MAC address of a virtual machine.
+pub fn mac(number: u8) -> String {
+    format!("52:54:00:00:00:{number:02x}")
 }
 
 pub struct Router {
@@ -55,11 +62,14 @@ impl Router {
         self.start(name, &format!("python3 -m http.server --directory pages --bind {address} 80 2>/dev/null"))
     }
 
-    /// Starts the DHCP and DNS server again. It has forgotten its leases, and hands out this address.
+    /// Starts the DHCP and DNS server again. It has forgotten its leases, and hands out this address. The machines 31 and 32
+    /// always get their own.
     pub fn lease(&mut self, address: &str) -> Result<()> {
+        let reserved = [31, 32].map(|number| format!("--dhcp-host={},10.0.0.{number}", mac(number))).join(" ");
         let dnsmasq = format!(
             "dnsmasq --no-daemon --conf-file=/dev/null --interface=lan --no-resolv --no-hosts --no-ping --leasefile-ro \
-             --local=/sh/ --host-record=ntfy.sh,10.0.0.254 --dhcp-authoritative --dhcp-range={address},{address},2m"
+             --local=/sh/ --host-record=ntfy.sh,10.0.0.254 --dhcp-authoritative --dhcp-range={address},{address},2m \
+             {reserved}"
         );
         self.start("dhcp", &dnsmasq)
     }
@@ -83,6 +93,10 @@ impl Router {
     /// Runs a command as another computer in this network.
     pub fn run(&self, line: &str) -> Result<String> {
         output(&mut self.shell(line))
+    }
+
+    pub fn network(&self) -> Result<Namespace> {
+        Namespace::of(&self.namespace)
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

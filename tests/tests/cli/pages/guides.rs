@@ -188,7 +188,17 @@ pub const PARTS: &[Part] = &[
         machines: ONE,
         steps: &[
             ("", SetUp),
-            ("lictor acl on-call", Shows("server-1", "alice logs in to the web UI with this secret")),
+            ("", ShowsInstead("server-1", "lictor acl on-call bob", "run `sudo lictor setup -lan`")),
+            ("sudo lictor setup -lan", Shows("server-1", "SHA-256 fingerprint")),
+            ("lictor acl on-call", Shows("server-1", "https://10.0.0.1:8501/ui/#token=")),
+        ],
+    },
+    Part {
+        page: "docs/reference/reverse-proxy.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("", SetUp),
             ("lictor {", Saves("ui.hcl")),
             // A proxy on this machine is not the only way in.
             ("", Instead(ONE, "sed -i s/127.0.0.1/0.0.0.0/ $CLUSTER/server-1/00-setup.hcl")),
@@ -331,12 +341,11 @@ pub const PARTS: &[Part] = &[
         ],
     },
     Part {
-        page: "docs/machine.md",
+        page: "docs/reference/resolvers.md",
         heading: "",
         machines: &["server-1", "pc"],
         steps: &[
             ("", SetUp),
-            ("sudo apt install", Skips(PACKAGE)),
             ("[Resolve]", Writes(ONE, "/etc/systemd/resolved.conf.d/consul.conf")),
             ("sudo systemctl restart systemd-resolved", Skips("it needs systemd as the first process")),
             ("server=", Writes(ONE, "/etc/dnsmasq.d/consul")),
@@ -361,6 +370,15 @@ pub const PARTS: &[Part] = &[
             ("", StartsInstead(ONE, DNSMASQ)),
             ("nslookup", Shows("pc", "Address: 10.0.0.1")),
             ("", ShowsInstead("pc", "dig +short @10.0.0.1 example.com", "192.0.2.1")),
+        ],
+    },
+    Part {
+        page: "docs/machine.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("", SetUp),
+            ("sudo apt install", Skips(PACKAGE)),
             ("lictor snapshot save", Runs(ONE)),
             ("lictor operator raft list-peers", Shows("server-1", "leader")),
             ("sudo apt install", Skips(PACKAGE)),

@@ -194,13 +194,12 @@ pub const PARTS: &[Part] = &[
         steps: &[("lictor device policy", Shows("server-1", "device-gateway"))],
     },
     Part {
-        page: "docs/reference/installation.md",
-        heading: "",
+        page: "docs/reference/resolvers.md",
+        heading: "Other resolvers",
         machines: ONE,
         steps: &[
             ("", Instead(ONE, "mkdir -p /etc/lictor")),
             ("", StartsInstead(ONE, "lictor agent -dev -config-dir=/etc/lictor")),
-            ("[Service]", Skips("it is an example")),
             ("server:", Writes(ONE, "/etc/unbound/unbound.conf.d/consul.conf")),
             ("systemctl restart unbound", Skips(SYSTEMD)),
             ("", Instead(ONE, OTHER_ADDRESS)),
@@ -212,6 +211,14 @@ pub const PARTS: &[Part] = &[
             ("addresses {", Writes(ONE, "/etc/lictor/dns.hcl")),
             ("", Restarts(ONE)),
             ("", ShowsInstead("server-1", "dig +short @10.0.0.1 -p 8600 consul.service.consul", "127.0.0.1")),
+        ],
+    },
+    Part {
+        page: "docs/reference/installation.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("[Service]", Skips("it is an example")),
             ("sha256sum", Skips(PACKAGE)),
             ("tar", Skips(PACKAGE)),
             ("useradd", Runs(ONE)),

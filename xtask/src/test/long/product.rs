@@ -9,7 +9,7 @@ use std::{path::Path, process::Command};
 use crate::shell;
 
 /// The long tests that are due after any change of product code. All others are only due for a new version.
-pub const TESTS: [&str; 20] = [
+pub const TESTS: [&str; 21] = [
     // The main job.
     "alerts",
     "board_histories",
@@ -22,6 +22,7 @@ pub const TESTS: [&str; 20] = [
     // The packages.
     "c_archive",
     "first_year",
+    "home_network",
     "package",
     "processors",
     // Upgrades.

@@ -1,7 +1,7 @@
 //! Finds out whether the server can have a port at its address, and which program has it otherwise.
 
 use std::{
-    io,
+    fmt, io,
     net::{SocketAddr, TcpListener, UdpSocket},
 };
 
@@ -9,16 +9,31 @@ use agent_base::{os, text::one_line};
 
 use crate::cli::own_server::server::Server;
 
-/// Returns why the server cannot have this port, as the rest of a sentence about it. `None`: it can, or has it already.
-pub(super) fn obstacle(server: &Server, port: u16) -> Option<String> {
+/// Why the server cannot have a port. Its text continues a sentence about that port.
+pub(super) enum Obstacle {
+    NeedsRoot,
+    /// It has the name of the program, if that is known.
+    InUse(Option<String>),
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Obstacle::NeedsRoot => write!(f, "needs root"),
+            Obstacle::InUse(name) => write!(f, "is used by {}", one_line(name.as_deref().unwrap_or("another program"))),
+        }
+    }
+}
+
+/// Returns `None` if the server can have this port, or has it already.
+pub(super) fn obstacle(server: &Server, port: u16) -> Option<Obstacle> {
     let address = SocketAddr::new(server.record.address, port);
     let error = TcpListener::bind(address).and_then(|_| UdpSocket::bind(address)).err()?;
     match error.kind() {
-        io::ErrorKind::PermissionDenied => Some("needs root".to_owned()),
+        io::ErrorKind::PermissionDenied => Some(Obstacle::NeedsRoot),
         io::ErrorKind::AddrInUse => match os::program_at(address) {
             Some(name) if is_own_program(&name) && server.answers() => None,
-            Some(name) => Some(format!("is used by {}", one_line(&name))),
-            None => Some("is used by another program".to_owned()),
+            name => Some(Obstacle::InUse(name)),
         },
         // The machine lacks the address at the moment, which `setup` reports later.
         _ => None,

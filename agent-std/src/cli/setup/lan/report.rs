@@ -1,13 +1,23 @@
 //! Says what the server offers to its network. That follows its settings, which the user's own files may have changed.
 
-use std::net::SocketAddr;
+use std::{
+    net::{SocketAddr, TcpStream},
+    time::Duration,
+};
 
 use agent_config::Settings;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use sha2::{Digest as _, Sha256};
 
-use super::{DNS_PORT, ports, resolved};
+use super::{
+    DNS_PORT,
+    ports::{self, Obstacle},
+    resolved,
+};
 use crate::cli::{context::Context, own_server::server::Server};
+
+/// The port is on this machine.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints a paragraph for each part that is on.
 pub(in crate::cli::setup) fn report(context: &mut Context<'_>, server: &Server, settings: &Settings) {
@@ -23,14 +33,20 @@ pub(in crate::cli::setup) fn report(context: &mut Context<'_>, server: &Server, 
     }
 }
 
-/// Warns if the server cannot have a port that the user has chosen.
+/// Whether the server has opened a port. Otherwise it warns.
 fn is_open(context: &mut Context<'_>, server: &Server, address: SocketAddr, setting: &str) -> bool {
     let port = address.port();
-    let Some(why) = ports::obstacle(server, port) else { return true };
-    context.complain(&format!(
-        "\nWarning: port {port} {why}. Write lictor {{ {setting} = PORT }} into a new file in {}, and repeat this command.",
-        server.master_dir().display()
-    ));
+    let is_listening = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok();
+    let warning = match ports::obstacle(server, port) {
+        // The program may have a capability that this command lacks.
+        None | Some(Obstacle::NeedsRoot) if is_listening => return true,
+        None => format!("the server could not open port {port} at its start. Restart it, and look at its log."),
+        Some(obstacle) => format!(
+            "port {port} {obstacle}. Write lictor {{ {setting} = PORT }} into a new file in {}, and repeat this command.",
+            server.master_dir().display()
+        ),
+    };
+    context.complain(&format!("\nWarning: {warning}"));
     false
 }
 
