@@ -38,7 +38,7 @@ use tokio::{
     net::UdpSocket,
     sync::watch,
     task::yield_now,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use self::{
@@ -54,6 +54,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The limit for sending the datagrams that are due, and for looking up the token.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of datagrams that are read at once. The default buffer of a socket holds fewer.
+const MAX_QUEUED: usize = 512;
 /// A problem has at most so many names, because all gossip tags of a server share 512 bytes.
 const MAX_LISTED: usize = 3;
 
@@ -112,7 +114,8 @@ impl Task {
             return Err(io::Error::other(format!("the network interface {} has no multicast", interface.name)));
         }
         let network = Ipv4Net::new(address, interface.prefix).map_err(io::Error::other)?;
-        let socket = open(address).map_err(|error| io::Error::other(format!("opening port 5353: {error}")))?;
+        let reader = open(address).map_err(|error| io::Error::other(format!("opening port 5353: {error}")))?;
+        let socket = UdpSocket::from_std(reader.try_clone()?)?;
         log::info!("announcing boards by multicast DNS: interface={} network={}", interface.name, network.trunc());
         self.responder.connect(Instant::now(), network);
 
@@ -127,19 +130,27 @@ impl Task {
                 next_read = Instant::now() + INTERVAL;
             }
             let deadline = self.responder.deadline().map_or(next_read, |due| due.min(next_read));
-            tokio::select! {
-                // Another host's claim must be read before an answer is sent.
-                biased;
-                received = socket.recv_from(&mut buffer) => match received {
-                    Ok((len, SocketAddr::V4(from))) => self.responder.handle(Instant::now(), from, &buffer[..len]),
-                    Ok(_) => {}
-                    // Some systems report here that a client has closed its port.
-                    Err(error) => log::debug!("multicast DNS: receiving failed: {error}"),
-                },
-                () = sleep_until(deadline) => {}
+            if let Ok(received) = timeout_at(deadline, socket.recv_from(&mut buffer)).await {
+                self.handle(received, &buffer);
+            }
+            // Another host's probe must be read before an answer is sent. tokio may not know yet that it has arrived.
+            for _ in 0..MAX_QUEUED {
+                match reader.recv_from(&mut buffer) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                    received => self.handle(received, &buffer),
+                }
             }
             self.send(&socket).await;
             yield_now().await;
+        }
+    }
+
+    fn handle(&mut self, received: io::Result<(usize, SocketAddr)>, buffer: &[u8]) {
+        match received {
+            Ok((len, SocketAddr::V4(from))) => self.responder.handle(Instant::now(), from, &buffer[..len]),
+            Ok(_) => {}
+            // Some systems report here that a client has closed its port.
+            Err(error) => log::debug!("multicast DNS: receiving failed: {error}"),
         }
     }
 
@@ -197,7 +208,7 @@ fn interface_of(address: Ipv4Addr) -> io::Result<Option<InterfaceAddress>> {
 }
 
 /// Opens port 5353 beside Avahi or systemd-resolved, which get our datagrams too.
-fn open(address: Ipv4Addr) -> io::Result<UdpSocket> {
+fn open(address: Ipv4Addr) -> io::Result<std::net::UdpSocket> {
     let socket = os::shared_group_socket(GROUP)?;
     socket.join_multicast_v4(GROUP.ip(), &address)?;
     socket.set_multicast_if_v4(&address)?;
@@ -205,7 +216,7 @@ fn open(address: Ipv4Addr) -> io::Result<UdpSocket> {
     socket.set_multicast_ttl_v4(255)?;
     socket.set_ttl_v4(255)?;
     socket.set_nonblocking(true)?;
-    UdpSocket::from_std(socket.into())
+    Ok(socket.into())
 }
 
 /// Returns the first names, and the number of the others. `None`: there are none.

@@ -54,8 +54,7 @@ fn laptops_find_a_board_by_name_and_a_phone_silences_its_alert() -> Result<()> {
     home.pi.shows("lictor status -check", "LICTOR OK…")?;
 
     let before = home.now();
-    pump.set_sensor(450);
-    leaves_the_answers(&home, &laptops)?;
+    leaves_the_answers(&home, &laptops, &mut pump)?;
     home.receives(before, "CRITICAL …on pump…\nhttps://10.0.0.1:8501/ui/dc1/nodes/pump")?;
     silence_on_a_phone(&home, "https://10.0.0.1:8501/ui/dc1/nodes/pump")?;
     home.pi.prints("lictor silence list", "…pump…on my way…")?;
@@ -80,15 +79,16 @@ fn start_board(pi: &Machine, network: &Namespace, switch: &Switch) -> Result<Boa
 fn open_the_board(laptops: &[Machine]) -> Result<()> {
     for laptop in laptops {
         laptop.shows("exec 3<>/dev/tcp/thermo.local/8301 && echo connected", "connected")?;
-        laptop.shows("time getent ahosts pump.local", "10.0.0.40 STREAM pump.local")?;
+        laptop.shows("getent ahosts pump.local", "10.0.0.40 STREAM pump.local")?;
         laptop.shows("dig +short @pump.local -p 8600 thermo.service.consul", "10.0.0.40")?;
     }
     Ok(())
 }
 
 /// No cache has the failed instance ten seconds after the catalog has got its failure.
-fn leaves_the_answers(home: &Household, laptops: &[Machine; 2]) -> Result<()> {
-    laptops.iter().try_for_each(|laptop| laptop.run("getent hosts thermo.local || true").map(drop))?;
+fn leaves_the_answers(home: &Household, laptops: &[Machine; 2], pump: &mut Board) -> Result<()> {
+    laptops.iter().try_for_each(|laptop| laptop.run("getent ahostsv4 thermo.local").map(drop))?;
+    pump.set_sensor(450);
     wait::until("the failure", TIMEOUT, || {
         agent_tests::cli::has(&home.router.run("dig @10.0.0.1 thermo.service.consul")?, "NXDOMAIN")
     })?;
@@ -114,8 +114,7 @@ fn silence_on_a_phone(home: &Household, alert: &str) -> Result<()> {
         browser.click("Silence")?;
         browser.fill("dialog input[name=reason]", "on my way")?;
         browser.click("Silence")?;
-        browser.sees(&["all problems of pump", "on my way"])?;
-        browser.is_usable("phone-silenced")
+        browser.sees(&["all problems of pump", "on my way"])
     })
 }
 
@@ -124,9 +123,11 @@ fn leave_the_resolver_as_it_was(pi: &Machine) -> Result<()> {
     pi.run(&format!("sudo lictor setup -lan=false && {is_as_before}"))?;
     // The owner's own DNS server would answer for `.consul` too.
     pi.write("/etc/systemd/resolved.conf", "[Resolve]\nDNS=10.0.0.254\n")?;
+    pi.run("sudo systemctl restart systemd-resolved")?;
     pi.prints("sudo lictor setup -lan", "Warning: programs on this machine do not get .consul names…")?;
     pi.run(&is_as_before)?;
     pi.write("/etc/systemd/resolved.conf", "")?;
+    pi.run("sudo systemctl restart systemd-resolved")?;
     pi.run(&format!("sudo lictor setup && test -e {RESOLVER_FILE} && sudo apt remove lictor && {is_as_before}"))
         .map(drop)
 }

@@ -48,12 +48,15 @@ fn a_laptop_gets_names_and_a_login_page_until_the_server_is_closed() {
         run(ADD_BOARD),
         Instead(LAPTOP, IS_CLOSED),
         run("fails 'run `sudo lictor setup -lan`' lictor setup -lan"),
+        // A refusal leaves nothing behind.
+        run("echo 'ui = false' > $CLUSTER/server-1/own.hcl && fails 'needs the web UI' sudo lictor setup -lan"),
+        run("test ! -e $CLUSTER/server-1/01-lan.hcl && rm $CLUSTER/server-1/own.hcl"),
         // The laptop's own dnsmasq stands for a recursor that would answer.
         StartsInstead(LAPTOP, "dnsmasq -k --user=root --conf-file=/dev/null --address=/example.com/192.0.2.1"),
         run("echo 'recursors = [\"10.0.0.2\"]' > $CLUSTER/server-1/recursors.hcl"),
         run("sudo lictor setup -lan > said && grep -x ' *server=/consul/10.0.0.1' said"),
         run(HAS_FINGERPRINT),
-        run("sudo lictor setup > said 2>&1 && grep 'was already running' said && ! grep -e Warning -e 8600 said"),
+        run("sudo lictor setup -lan > said 2>&1 && grep 'was already running' said && ! grep -e Warning -e 8600 said"),
         laptop_sees("getent hosts oven.local", "10.0.0.1"),
         laptop_sees("getent hosts thermo.local", "10.0.0.1"),
         // Avahi on the server keeps its own name, and gets those of the boards.

@@ -70,6 +70,11 @@ impl Claims {
         self.queries.retain(|(_, name)| is_ours(name));
     }
 
+    /// Ends the conflicts whose host has turned out to be the board. It announces a new address before the catalog has that.
+    pub fn end_conflicts_with_boards(&mut self, is_board: impl Fn(&Name, Ipv4Addr) -> bool) {
+        self.end_conflicts(|name, conflict| is_board(name, conflict.host));
+    }
+
     /// Forgets that any name was free, because probes may have been missed.
     pub fn forget_checks(&mut self) {
         self.names.clear();
@@ -124,19 +129,19 @@ impl Claims {
             names.extend(self.queries.pop_first().map(|(_, name)| name));
         }
         if self.next_round.is_some_and(|due| due <= now) {
-            self.end_old_conflicts(now);
+            self.end_conflicts(|_, conflict| {
+                let timeout = if conflict.has_other_name { RENAMED_TIMEOUT } else { CLAIM_TIMEOUT };
+                conflict.last_heard + timeout <= now
+            });
             names.extend(self.conflicts.keys().cloned());
             self.next_round = (!self.conflicts.is_empty()).then_some(now + CLAIM_INTERVAL);
         }
         names
     }
 
-    fn end_old_conflicts(&mut self, now: Instant) {
-        let ended = self.conflicts.extract_if(.., |_, conflict| {
-            let timeout = if conflict.has_other_name { RENAMED_TIMEOUT } else { CLAIM_TIMEOUT };
-            conflict.last_heard + timeout <= now
-        });
-        for (name, _) in ended {
+    /// Their names are checked again before the next answer.
+    fn end_conflicts(&mut self, is_over: impl Fn(&Name, &Conflict) -> bool) {
+        for (name, _) in self.conflicts.extract_if(.., |name, conflict| is_over(name, conflict)) {
             self.has_changed = true;
             if let Some(checks) = self.names.get_mut(&name) {
                 checks.end = None;

@@ -64,6 +64,11 @@ pub struct Directory {
 }
 
 impl Entry {
+    /// Whether the name leads to this host alone, which may then answer for it.
+    pub fn is_only_at(&self, host: Ipv4Addr) -> bool {
+        self.addresses() == [host]
+    }
+
     pub fn addresses(&self) -> &[Ipv4Addr] {
         match self {
             Entry::Board(address) | Entry::Instance(Instance { address, .. }) => std::slice::from_ref(address),

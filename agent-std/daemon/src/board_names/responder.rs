@@ -104,6 +104,8 @@ impl Responder {
     /// Replaces our names. New host names are checked now, so that `status` has their conflicts before anybody asks.
     pub fn set_directory(&mut self, now: Instant, directory: Directory) {
         self.claims.retain(|name| directory.entries.contains_key(name));
+        self.claims
+            .end_conflicts_with_boards(|name, host| directory.entries.get(name).is_some_and(|it| it.is_only_at(host)));
         let mut count = 0;
         for (name, entry) in &directory.entries {
             let batch_start = now + CHECK_SPACING * (count - count % CHECK_BATCH);
@@ -203,7 +205,7 @@ impl Responder {
             if self.is_ours(host, record, entry) {
                 continue;
             }
-            if entry.addresses() == [host] {
+            if entry.is_only_at(host) {
                 self.claims.on_own_answer(name);
             } else {
                 self.claims.on_claim(now, name, host);

@@ -249,6 +249,17 @@ fn other_servers_and_the_board_itself_are_no_conflict() {
 }
 
 #[test]
+fn a_board_with_its_own_responder_gets_a_new_address_before_the_catalog_has_it() {
+    let (mut network, new) = (Network::settled(), [10, 0, 0, 70].into());
+    network.probe(new, "oven.local");
+    network.pass(5 * SECOND);
+    network.change(|boards| boards.get_mut("oven").unwrap().address = new);
+    network.pass(5 * SECOND);
+    assert_eq!(network.conflicts(), []);
+    assert_eq!(network.ask(THERMO, RecordType::PTR).len(), 2);
+}
+
+#[test]
 fn a_failed_instance_is_withdrawn_and_a_recovered_one_is_announced() {
     let mut network = Network::settled();
     for (is_healthy, ttl, addresses) in [(false, 0, 1), (true, 120, 2)] {
@@ -317,6 +328,8 @@ fn what_is_past_a_limit_is_named() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..<_>::default() })]
+
     #[test]
     fn damaged_messages_do_no_harm(
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),

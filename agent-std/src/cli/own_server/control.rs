@@ -215,15 +215,19 @@ pub(in crate::cli) fn systemctl(args: &[&str]) -> Result<(), String> {
     run("systemctl", args)
 }
 
-/// Runs a program of the system.
+fn run(program: &str, args: &[&str]) -> Result<(), String> {
+    output(program, args).map(drop)
+}
+
+/// Runs a program of the system, and returns its output.
 ///
 /// # Errors
-/// What it has printed.
-pub(in crate::cli) fn run(program: &str, args: &[&str]) -> Result<(), String> {
+/// Its error output.
+pub(in crate::cli) fn output(program: &str, args: &[&str]) -> Result<String, String> {
     let output = Command::new(program).args(args).stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("Error starting {program}: {}", io_error_text(&error)))?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     Err(format!("`{program} {}` failed: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
 }

@@ -8,18 +8,25 @@ mod report;
 mod resolved;
 
 use std::{
+    fs,
     net::{IpAddr, SocketAddr},
     path::Path,
 };
 
-use agent_config::load::{self, Format};
+use agent_config::{
+    Settings,
+    load::{self, Format},
+};
 
 pub(super) use self::{report::report, resolved::follow as follow_with_resolver};
 use crate::cli::{
     ask,
     cluster::folder::{self, LAN_FILE},
     context::Context,
-    own_server::server::{NAME, Server},
+    own_server::{
+        install,
+        server::{NAME, Server},
+    },
 };
 
 const DNS_PORT: u16 = 53;
@@ -64,22 +71,37 @@ pub(super) fn choice(
 pub(super) fn write_files(context: &mut Context<'_>, server: &Server, wanted: Option<bool>) -> Result<(), String> {
     let own = server.master_dir().join(LAN_FILE);
     let text = match (wanted, written_dns_port(&own)?) {
-        (Some(true), _) | (None, Some(DNS_PORT)) => open(server.record.address, dns_port(context, server)),
+        (Some(true), _) => open(server.record.address, dns_port(context, server)),
         (None, Some(port)) => open(server.record.address, port),
-        (Some(false), _) if own.exists() => CLOSED.to_owned(),
-        (Some(false) | None, _) => return Ok(()),
+        _ if own.exists() => CLOSED.to_owned(),
+        _ => return Ok(()),
     };
+    write_own(server, &own, &text)?;
     let configs = folder::configs(&server.home.cluster())?;
-    let others = configs.iter().filter(|config| config.is_server() && config.name != NAME);
-    // This server comes last, so that an interrupted command finds its work undone.
-    for config in others {
+    for config in configs.iter().filter(|config| config.is_server() && config.name != NAME) {
         let path = config.path.with_file_name(LAN_FILE);
-        if write_if_changed(&path, &text)? {
+        if !fs::read_to_string(&path).is_ok_and(|present| present == text) {
+            folder::write(&path, &text)?;
             let (path, name) = (path.display(), &config.name);
             context.say(&format!("Copy {path} to the config directory of {name}, and restart its agent."));
         }
     }
-    write_if_changed(&own, &text).map(drop)
+    Ok(())
+}
+
+/// Writes this server's file, unless its other settings contradict that. Such a file would stop every later `setup`.
+fn write_own(server: &Server, path: &Path, text: &str) -> Result<(), String> {
+    let before = fs::read_to_string(path).ok();
+    if before.as_deref() == Some(text) {
+        return Ok(());
+    }
+    folder::write(path, text)?;
+    let Err(why) = install::check(server, &server.master_dir()) else { return Ok(()) };
+    match before {
+        Some(before) => folder::write(path, &before)?,
+        None => install::delete(path)?,
+    }
+    Err(why)
 }
 
 /// Returns the port for DNS in the file. `None`: the server is closed.
@@ -93,7 +115,14 @@ fn written_dns_port(path: &Path) -> Result<Option<u16>, String> {
 
 /// Returns 53 if the server can have it. Otherwise it says why not.
 fn dns_port(context: &mut Context<'_>, server: &Server) -> u16 {
-    let Some(why) = ports::obstacle(server, DNS_PORT) else { return DNS_PORT };
+    let address = SocketAddr::new(server.record.address, DNS_PORT);
+    let listens_there = |settings: Settings| settings.lan.dns == Some(address) || settings.has_dns_at(address);
+    let has_it = install::settings(&server.config_dir()).is_ok_and(listens_there)
+        && ports::closed(context, server).is_ok_and(|closed| !closed.contains(&DNS_PORT));
+    if has_it {
+        return DNS_PORT;
+    }
+    let Some(why) = ports::obstacle(address) else { return DNS_PORT };
     context.say(&format!("Port {DNS_PORT} {why}, so DNS answers on port {OTHER_DNS_PORT}."));
     OTHER_DNS_PORT
 }
@@ -105,12 +134,4 @@ fn open(address: IpAddr, dns_port: u16) -> String {
          lictor {{\n  announce_boards = true\n  lan_dns_port    = {dns_port}\n  lan_ui_port     = {UI_PORT}\n  \
          ui_url          = \"https://{ui}\"\n}}\n"
     )
-}
-
-fn write_if_changed(path: &Path, text: &str) -> Result<bool, String> {
-    let is_new = !std::fs::read_to_string(path).is_ok_and(|present| present == text);
-    if is_new {
-        folder::write(path, text)?;
-    }
-    Ok(is_new)
 }

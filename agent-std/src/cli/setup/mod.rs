@@ -124,8 +124,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let settings = install::settings(&server.config_dir())?;
     lan::follow_with_resolver(context, &server, &settings);
-    report(context, &server, &settings, if was_started { "is running" } else { "was already running" });
-    Ok(())
+    Ok(report(context, &server, &settings, if was_started { "is running" } else { "was already running" })?)
 }
 
 fn open_backup(context: &mut Context<'_>, path: &str, home: &Home) -> Result<Backup, String> {
@@ -334,7 +333,7 @@ fn enable_acls(context: &Context<'_>, server: &Server) -> Result<(), String> {
     activated.map_err(|why| format!("{why}\nThe server's log: {}", control::log(context, server)))
 }
 
-fn report(context: &mut Context<'_>, server: &Server, settings: &Settings, state: &str) {
+fn report(context: &mut Context<'_>, server: &Server, settings: &Settings, state: &str) -> Result<(), String> {
     let (address, command) = (server.record.address, context.product.command());
     context.say(&format!("{NAME} {state} on {address}, with TLS, ACLs and the encrypted channel for boards.\n"));
     let boot = match server.record.runner {
@@ -349,12 +348,12 @@ fn report(context: &mut Context<'_>, server: &Server, settings: &Settings, state
         row(["Log", &control::log(context, server)]),
         row(["At boot", &boot]),
     ]));
-    lan::report(context, server, settings);
+    lan::report(context, server, settings)?;
     if address.is_loopback() {
         context.say("\nOnly emulated boards can reach this address.");
     } else {
         context.say(&format!("\nBoards store this address, so reserve {address} for this machine in your router."));
-        if settings.lan == Lan::default() {
+        if settings.lan == Lan::default() && settings.client_addresses().iter().all(IpAddr::is_loopback) {
             let command = server.command(context);
             context.say(&format!(
                 "Its names and its web UI are closed to this network. `{command} setup -lan` opens them."
@@ -366,4 +365,5 @@ fn report(context: &mut Context<'_>, server: &Server, settings: &Settings, state
     {
         context.say(&format!("\nNext, add a board:\n\n    {command} device setup"));
     }
+    Ok(())
 }

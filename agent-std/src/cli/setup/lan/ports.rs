@@ -1,45 +1,40 @@
-//! Finds out whether the server can have a port at its address, and which program has it otherwise.
+//! Finds out whether the server has a port at its address, and what keeps it from that otherwise.
 
 use std::{
-    fmt, io,
+    io,
     net::{SocketAddr, TcpListener, UdpSocket},
 };
 
 use agent_base::{os, text::one_line};
+use agent_health::Announced;
 
-use crate::cli::own_server::server::Server;
+use crate::cli::{context::Context, own_server::server::Server};
 
-/// Why the server cannot have a port. Its text continues a sentence about that port.
-pub(super) enum Obstacle {
-    NeedsRoot,
-    /// It has the name of the program, if that is known.
-    InUse(Option<String>),
+/// Returns the ports for its network that the running server could not open.
+///
+/// # Errors
+/// The server does not answer.
+pub(super) fn closed(context: &Context<'_>, server: &Server) -> Result<Vec<u16>, String> {
+    let client = server.connect(context, &server.management_token())?;
+    let own = client.read("/v1/agent/self", &[]).map_err(|error| format!("Error asking the server: {error}"))?;
+    let tags = own["Member"]["Tags"].as_object().into_iter().flatten();
+    let tags: Vec<_> = tags.filter_map(|(tag, value)| Some((tag.as_str(), value.as_str()?))).collect();
+    let ports = Announced::parse(tags.into_iter()).filter_map(|problem| match problem {
+        Announced::LanDnsClosed(port) | Announced::LanUiClosed(port) => Some(port),
+        _ => None,
+    });
+    Ok(ports.collect())
 }
 
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Obstacle::NeedsRoot => write!(f, "needs root"),
-            Obstacle::InUse(name) => write!(f, "is used by {}", one_line(name.as_deref().unwrap_or("another program"))),
-        }
-    }
-}
-
-/// Returns `None` if the server can have this port, or has it already.
-pub(super) fn obstacle(server: &Server, port: u16) -> Option<Obstacle> {
-    let address = SocketAddr::new(server.record.address, port);
+/// Returns why this command cannot open a port, as the rest of a sentence about it.
+pub(super) fn obstacle(address: SocketAddr) -> Option<String> {
     let error = TcpListener::bind(address).and_then(|_| UdpSocket::bind(address)).err()?;
     match error.kind() {
-        io::ErrorKind::PermissionDenied => Some(Obstacle::NeedsRoot),
-        io::ErrorKind::AddrInUse => match os::program_at(address) {
-            Some(name) if is_own_program(&name) && server.answers() => None,
-            name => Some(Obstacle::InUse(name)),
-        },
+        io::ErrorKind::PermissionDenied => Some("needs root".to_owned()),
+        io::ErrorKind::AddrInUse => {
+            Some(format!("is used by {}", one_line(os::program_at(address).as_deref().unwrap_or("another program"))))
+        }
         // The machine lacks the address at the moment, which `setup` reports later.
         _ => None,
     }
-}
-
-fn is_own_program(name: &str) -> bool {
-    std::env::current_exe().is_ok_and(|path| path.file_name().is_some_and(|own| own == name))
 }

@@ -1,53 +1,53 @@
 //! Says what the server offers to its network. That follows its settings, which the user's own files may have changed.
 
-use std::{
-    net::{SocketAddr, TcpStream},
-    time::Duration,
-};
+use std::net::SocketAddr;
 
-use agent_config::Settings;
+use agent_config::{Lan, Settings};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use sha2::{Digest as _, Sha256};
 
-use super::{
-    DNS_PORT,
-    ports::{self, Obstacle},
-    resolved,
-};
+use super::{DNS_PORT, ports, resolved};
 use crate::cli::{context::Context, own_server::server::Server};
 
-/// The port is on this machine.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// Prints a paragraph for each part that is on.
-pub(in crate::cli::setup) fn report(context: &mut Context<'_>, server: &Server, settings: &Settings) {
+///
+/// # Errors
+/// The server does not answer.
+pub(in crate::cli::setup) fn report(
+    context: &mut Context<'_>,
+    server: &Server,
+    settings: &Settings,
+) -> Result<(), String> {
     let lan = settings.lan;
+    if lan == Lan::default() {
+        return Ok(());
+    }
+    let closed = ports::closed(context, server)?;
     if lan.announce_boards.is_some() {
         context.say("\nLaptops and phones in this network find each board as NAME.local, and each service too.");
     }
-    if let Some(address) = lan.dns.filter(|address| is_open(context, server, *address, "lan_dns_port")) {
-        context.say(&dns_text(address, &settings.domain));
+    match lan.dns {
+        Some(address) if closed.contains(&address.port()) => warn(context, server, address, "lan_dns_port"),
+        Some(address) => context.say(&dns_text(address, &settings.domain)),
+        None => {}
     }
-    if let Some(address) = lan.ui.filter(|address| is_open(context, server, *address, "lan_ui_port")) {
-        context.say(&ui_text(context, settings, address));
+    match lan.ui {
+        Some(address) if closed.contains(&address.port()) => warn(context, server, address, "lan_ui_port"),
+        Some(address) => context.say(&ui_text(context, settings, address)),
+        None => {}
     }
+    Ok(())
 }
 
-/// Whether the server has opened a port. Otherwise it warns.
-fn is_open(context: &mut Context<'_>, server: &Server, address: SocketAddr, setting: &str) -> bool {
-    let port = address.port();
-    let is_listening = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok();
-    let warning = match ports::obstacle(server, port) {
-        // The program may have a capability that this command lacks.
-        None | Some(Obstacle::NeedsRoot) if is_listening => return true,
-        None => format!("the server could not open port {port} at its start. Restart it, and look at its log."),
-        Some(obstacle) => format!(
-            "port {port} {obstacle}. Write lictor {{ {setting} = PORT }} into a new file in {}, and repeat this command.",
+fn warn(context: &mut Context<'_>, server: &Server, address: SocketAddr, setting: &str) {
+    let (port, command) = (address.port(), server.command(context));
+    context.complain(&match ports::obstacle(address) {
+        Some(why) => format!(
+            "\nWarning: port {port} {why}. Write lictor {{ {setting} = PORT }} into a new file in {}, and repeat this command.",
             server.master_dir().display()
         ),
-    };
-    context.complain(&format!("\nWarning: {warning}"));
-    false
+        None => format!("\nWarning: port {port} was not free at the server's start. Run `{command} stop`, and repeat this command."),
+    });
 }
 
 fn dns_text(address: SocketAddr, domain: &str) -> String {
