@@ -227,8 +227,11 @@ function takeTokenFromLink() {
   const secret = new URLSearchParams(location.hash.slice(1)).get('token');
   if (secret === null) return false;
   history.replaceState(null, '', location.pathname + location.search);
+  const [before, wasRemembered] = [token.get(), token.remembered()];
   // The link of each alert opens a new tab.
-  if (secret) token.set(secret, true);
+  token.set(secret, true);
+  // A link whose token was revoked must not end a login that works.
+  if (before) call('acl/token/self').catch((failure) => failure.status === 403 && view.identify(() => token.set(before, wasRemembered)));
   return true;
 }
 

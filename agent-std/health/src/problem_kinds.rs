@@ -444,7 +444,8 @@ impl Announced {
             }),
             Self::NamesTaken(names) => {
                 let names = names.as_deref().unwrap_or("the names in its log");
-                let text = format!("another host has {names}, so that is not announced. Rename the host, or the board or service");
+                let text = format!("it leaves {names} to another host, which has used that name within a day. Rename that host. If it is gone for \
+                     good, restart this server");
                 new(ProblemKind::LocalName, &text)
             }
             Self::NamesLeftOut(names) => {

@@ -235,7 +235,7 @@ fn upgrade(home: &mut Household) -> Result<()> {
     home.pi.run(&format!("{AS_COLLEAGUE} sh -c '{trial}'"))?;
     home.former_texts = &[
         ("lictor setup -lan", "lictor setup"),
-        ("The web UI is at https://10.0.0.1:8501/ui/", ""),
+        ("https://10.0.0.1:8501/ui/", "http://127.0.0.1:8500/ui/"),
         ("oven.local", "raspberrypi.local"),
         ("device stop", "device setup -stop"),
         ("device start", "device setup"),

@@ -16,8 +16,8 @@ use serde_json::json;
 use crate::first_year::{TIMEOUT, household::Household, machine::Machine, packages};
 
 /// Lets a machine resolve names as Ubuntu does.
-const USE_RESOLVED: &str = "sudo systemctl enable --now systemd-resolved
-sudo ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf";
+const USE_RESOLVED: &str = "sudo ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
+sudo systemctl enable --now systemd-resolved";
 /// Leaves multicast DNS to systemd-resolved.
 const WITHOUT_AVAHI: &str = "sudo systemctl disable --now avahi-daemon.socket avahi-daemon
 sudo sed -i 's/^hosts:.*/hosts: files dns/' /etc/nsswitch.conf";

@@ -18,7 +18,7 @@ const ADD_BOARD: &str = "lictor device setup -board=emulated oven";
 /// Succeeds if the laptop gets nothing from the server.
 const IS_CLOSED: &str = "! curl -sk https://10.0.0.1:8501/ui/ && ! dig +tries=1 @10.0.0.1 consul.service.consul";
 /// Succeeds if `setup` has printed the fingerprint of the certificate that the web UI shows.
-const HAS_FINGERPRINT: &str = r#"address=$(sed -n 's,^The web UI is at https://\(.*\)/ui/$,\1,p' said)
+const HAS_FINGERPRINT: &str = r#"address=$(sed -n 's,^Web UI *https://\(.*\)/ui/$,\1,p' said)
 shown=$(openssl s_client -connect $address </dev/null | openssl x509 -noout -fingerprint -sha256 | cut -d= -f2)
 test -n "$shown" && grep -x " *$shown" said"#;
 /// Runs `sudo lictor setup` on a terminal, and types yes.
@@ -93,7 +93,7 @@ fn a_nas_keeps_its_name_whether_it_starts_before_or_after_the_server() {
         ShowsInstead("oven", "cat avahi.log", "Host name is oven.local"),
         run("sudo lictor setup -lan"),
         run(ADD_BOARD),
-        ShowsInstead("server-1", "lictor status", "another host has oven.local (10.0.0.3)"),
+        ShowsInstead("server-1", "lictor status", "leaves oven.local (10.0.0.3) to another host"),
         laptop_sees("getent hosts thermo.local", "10.0.0.1"),
         StartsInstead(&["thermo"], AVAHI),
         ShowsInstead("thermo", "cat avahi.log", "Host name is thermo.local"),
@@ -129,6 +129,12 @@ fn a_taken_port_is_named_and_left_to_its_program() {
         Stops("dnsmasq"),
         run("sudo lictor setup | grep -x ' *server=/consul/10.0.0.1#8600'"),
         run("sudo lictor setup -lan | grep -x ' *server=/consul/10.0.0.1'"),
+        // Links follow the web UI to another port.
+        run("echo 'lictor { lan_ui_port = 8443 }' > $CLUSTER/server-1/own.hcl && sudo lictor setup"),
+        run("lictor acl on-call alice | grep -F 'https://10.0.0.1:8443/ui/#token='"),
+        run("echo 'lictor { lan_ui_port = 0 }' > $CLUSTER/server-1/own.hcl && sudo lictor setup"),
+        run("lictor acl on-call bob > said && ! grep '#token' said"),
+        run("fails 'or -lan=false' sudo lictor setup -bind=127.0.0.1"),
     ]);
 }
 

@@ -80,12 +80,16 @@ fn a_phone_logs_in_by_scanning_and_strangers_only_get_the_login_page() -> Result
     browser.click("Silence")?;
     browser.sees(&["all problems of oven", "on my way"])?;
 
-    // A link also works in a page that is open, where it only changes the fragment.
-    for (token, result) in [("revoked", "No such token"), (secret, "too hot")] {
-        browser.run(&format!("location.hash = 'token={token}'"))?;
-        browser.sees(&[result])?;
-        has_no_secret()?;
-    }
+    // In a page that is open, a link only changes the fragment. One that was revoked leaves the login as it is.
+    let stored = "localStorage.getItem('lictor:token')";
+    browser.run("location.hash = 'token=revoked'")?;
+    browser.wait(&format!("return location.hash === '' && {stored} === '{secret}'"))?;
+    browser.sees(&["too hot"])?;
+    browser.run("localStorage.clear(); location.hash = 'token=revoked'")?;
+    browser.sees(&["No such token"])?;
+    browser.run(&format!("location.hash = 'token={secret}'"))?;
+    browser.sees(&["too hot"])?;
+    has_no_secret()?;
     assert!(!server.log().contains(secret));
     Ok(())
 }

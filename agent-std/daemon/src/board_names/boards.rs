@@ -30,16 +30,15 @@ pub struct Scope {
 pub struct Boards {
     scope: Scope,
     seen: Nodes,
+    /// The boards in this network.
     nodes: BTreeMap<NodeKey, Node>,
 }
 
 #[derive(PartialEq, Eq)]
 enum Node {
     Announced(Board),
-    /// A board in this network that the token may not read.
+    /// The token may not read it.
     Hidden,
-    /// Any other node. No service gets its name.
-    Other,
 }
 
 impl Boards {
@@ -50,7 +49,7 @@ impl Boards {
             *self = Boards { scope, ..Boards::default() };
         }
         for (key, entry) in self.seen.advance(state) {
-            let node = entry.map(|entry| self.scope.node(&NodeView::from(&*entry), rights));
+            let node = entry.and_then(|entry| self.scope.node(&NodeView::from(&*entry), rights));
             has_changed |= self.nodes.get(&key) != node.as_ref();
             match node {
                 Some(node) => self.nodes.insert(key, node),
@@ -63,22 +62,23 @@ impl Boards {
     pub fn directory(&self) -> Directory {
         let boards = self.nodes.iter().filter_map(|(key, node)| match node {
             Node::Announced(board) => Some((&**key, board)),
-            Node::Hidden | Node::Other => None,
+            Node::Hidden => None,
         });
-        Directory::new(boards, |name| self.nodes.contains_key(name))
+        Directory::new(boards)
     }
 
     /// Whether this network has boards, but the token may read none.
     pub fn are_all_hidden(&self) -> bool {
-        let mut boards = self.nodes.values().filter(|node| **node != Node::Other).peekable();
-        boards.peek().is_some() && boards.all(|node| *node == Node::Hidden)
+        !self.nodes.is_empty() && self.nodes.values().all(|node| *node == Node::Hidden)
     }
 }
 
 impl Scope {
-    fn node(&self, node: &NodeView<'_>, rights: Option<&dyn Authorizer>) -> Node {
-        let Some(address) = self.address_of_board(node) else { return Node::Other };
-        let Some(rights) = rights.filter(|rights| rights.reads(Resource::Node(node.name))) else { return Node::Hidden };
+    fn node(&self, node: &NodeView<'_>, rights: Option<&dyn Authorizer>) -> Option<Node> {
+        let address = self.address_of_board(node)?;
+        let Some(rights) = rights.filter(|rights| rights.reads(Resource::Node(node.name))) else {
+            return Some(Node::Hidden);
+        };
         let fails = |status: &str| status == CRITICAL || self.only_passing && status != PASSING;
         let mut failing: Vec<&str> =
             node.checks.iter().filter(|check| fails(check.status())).map(|check| check.service_id()).collect();
@@ -98,7 +98,7 @@ impl Scope {
                 });
             }
         }
-        Node::Announced(Board { address, services })
+        Some(Node::Announced(Board { address, services }))
     }
 
     /// Returns the address of a node if it is a board in this network. Other networks may use the same private addresses.

@@ -23,10 +23,10 @@ const QUERY_INTERVAL: Duration = Duration::from_millis(125);
 const CHECK_LIFETIME: Duration = Duration::from_secs(60);
 /// Time between two queries for a name that another host has.
 const CLAIM_INTERVAL: Duration = Duration::from_secs(30);
-/// A host keeps its name while it is off overnight.
+/// A host keeps its name while it is off overnight, so that no answer can disturb its next probe.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// The same for a host that has used another name since. It includes an unanswered query.
-const RENAMED_TIMEOUT: Duration = Duration::from_secs(45);
+/// The same for a host that will not probe for that name again. It includes an unanswered query.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Default)]
 pub struct Claims {
@@ -40,6 +40,15 @@ pub struct Claims {
     has_changed: bool,
 }
 
+/// Who has used one of our names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Claimant {
+    /// A host that has this name.
+    Owner,
+    /// A server of another cluster, which gives way as we do.
+    OtherCluster,
+}
+
 struct Checks {
     listening_since: Instant,
     /// When the last check has ended, or will end.
@@ -51,7 +60,8 @@ struct Checks {
 struct Conflict {
     host: Ipv4Addr,
     last_heard: Instant,
-    has_other_name: bool,
+    /// False if it has used another name since, or is a server of another cluster.
+    may_probe: bool,
 }
 
 impl Claims {
@@ -106,8 +116,8 @@ impl Claims {
     }
 
     /// Notes that another host has used one of our names.
-    pub fn on_claim(&mut self, now: Instant, name: &Name, host: Ipv4Addr) {
-        let conflict = Conflict { host, last_heard: now, has_other_name: false };
+    pub fn on_claim(&mut self, now: Instant, name: &Name, host: Ipv4Addr, claimant: Claimant) {
+        let conflict = Conflict { host, last_heard: now, may_probe: claimant == Claimant::Owner };
         if self.conflicts.insert(name.clone(), conflict).is_none() {
             agent_base::log_seldom!(warn, "multicast DNS: the host {host} has the name {name}, so it is not announced");
             self.has_changed = true;
@@ -118,7 +128,9 @@ impl Claims {
     /// Notes that a host has announced its own address under these names.
     pub fn on_names_of_host(&mut self, host: Ipv4Addr, names: &BTreeSet<&Name>) {
         for (name, conflict) in &mut self.conflicts {
-            conflict.has_other_name |= conflict.host == host && !names.contains(name);
+            if conflict.host == host && !names.contains(name) {
+                conflict.may_probe = false;
+            }
         }
     }
 
@@ -130,7 +142,7 @@ impl Claims {
         }
         if self.next_round.is_some_and(|due| due <= now) {
             self.end_conflicts(|_, conflict| {
-                let timeout = if conflict.has_other_name { RENAMED_TIMEOUT } else { CLAIM_TIMEOUT };
+                let timeout = if conflict.may_probe { CLAIM_TIMEOUT } else { SHORT_TIMEOUT };
                 conflict.last_heard + timeout <= now
             });
             names.extend(self.conflicts.keys().cloned());

@@ -78,8 +78,8 @@ impl Entry {
 }
 
 impl Directory {
-    /// `boards` are in the order of their names, which are in lower case. A node's name is never given to a service.
-    pub fn new<'a>(boards: impl Iterator<Item = (&'a str, &'a Board)>, is_node: impl Fn(&str) -> bool) -> Self {
+    /// `boards` are in the order of their names, which are in lower case. A board's name replaces that of a service.
+    pub fn new<'a>(boards: impl Iterator<Item = (&'a str, &'a Board)>) -> Self {
         let mut directory = Directory::default();
         let mut count = 0;
         for (name, board) in boards {
@@ -94,9 +94,7 @@ impl Directory {
                     directory.left_out.push(format!("{} on {name}", shown(&service.name)));
                     continue;
                 }
-                if !is_node(&service.name) {
-                    directory.add_address(board, service);
-                }
+                directory.add_address(board, service);
                 if service.is_healthy && service.port != 0 {
                     directory.add_instance(name, board, service);
                 }

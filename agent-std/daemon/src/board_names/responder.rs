@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use self::lists::Lists;
 use super::{
-    claims::Claims,
+    claims::{Claimant, Claims},
     directory::{Directory, Entry, host_name},
     wire::{Data, GROUP, Message, Name, Question, Record},
 };
@@ -128,7 +128,7 @@ impl Responder {
     pub fn reserve_host_name(&mut self, now: Instant, host: &str) {
         let name = host_name(&host.split('.').next().unwrap_or_default().to_ascii_lowercase());
         if self.directory.entries.contains_key(&name) {
-            self.claims.on_claim(now, &name, self.own_address);
+            self.claims.on_claim(now, &name, self.own_address, Claimant::Owner);
         }
     }
 
@@ -208,7 +208,8 @@ impl Responder {
             if entry.is_only_at(host) {
                 self.claims.on_own_answer(name);
             } else {
-                self.claims.on_claim(now, name, host);
+                let claimant = if record.ttl == TTL { Claimant::OtherCluster } else { Claimant::Owner };
+                self.claims.on_claim(now, name, host, claimant);
             }
         }
         if !names_of_host.is_empty() {

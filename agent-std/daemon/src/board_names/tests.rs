@@ -57,7 +57,7 @@ impl Network {
     fn change(&mut self, change: impl FnOnce(&mut BTreeMap<String, Board>)) {
         change(&mut self.boards);
         let boards = self.boards.iter().map(|(name, board)| (name.as_str(), board));
-        let directory = Directory::new(boards, |name| self.boards.contains_key(name) || name == "printer");
+        let directory = Directory::new(boards);
         self.responder.set_directory(self.now, directory);
     }
 
@@ -218,6 +218,15 @@ fn a_conflict_ends_soon_after_the_other_host_was_renamed() {
 }
 
 #[test]
+fn a_conflict_ends_soon_after_another_cluster_has_stopped() {
+    let mut network = Network::settled();
+    network.hear(LAPTOP, &response("thermo.local", TTL, Data::A(LAPTOP)));
+    assert_eq!(network.conflicts().len(), 1);
+    network.pass(75 * SECOND);
+    assert_eq!(network.ask("thermo.local", RecordType::A).len(), 2);
+}
+
+#[test]
 fn a_host_whose_probes_were_missed_is_found_before_the_next_answer() {
     let mut idle = Network::settled();
     idle.pass(2 * MINUTE);
@@ -310,7 +319,7 @@ fn many_boards_are_silent_and_a_flood_of_queries_gets_one_list_a_second() {
 fn what_is_past_a_limit_is_named() {
     let mut network = Network::new();
     let crowded = (0..=MAX_SERVICES as u16).map(|number| service("web", 8000 + number)).collect();
-    let odd = vec![service("a\nb", 1), service("printer", 631), service("b0000", 2)];
+    let odd = vec![service("a\nb", 1), service("oven", 1), service("b0000", 2)];
     network.change(|boards| {
         boards.extend(many_boards(MAX_BOARDS - 2));
         boards.insert("a.b".into(), board(NAS));
@@ -322,8 +331,8 @@ fn what_is_past_a_limit_is_named() {
     network.pass(10 * SECOND);
     assert_eq!(network.ask("zebra.local", RecordType::A), []);
     assert_eq!(network.ask("b0000 (8001)._web._tcp.local", RecordType::SRV).len(), 1);
-    // The names of nodes are not given to services.
-    assert_eq!(network.ask("printer.local", RecordType::A), []);
+    // The names of boards are not given to services.
+    assert_eq!(network.ask("oven.local", RecordType::A), [Data::A(OVEN)]);
     assert_eq!(network.ask("b0000.local", RecordType::A), [Data::A([10, 0, 1, 0].into())]);
 }
 

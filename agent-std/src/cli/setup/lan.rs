@@ -18,7 +18,10 @@ use agent_config::{
     load::{self, Format},
 };
 
-pub(super) use self::{report::report, resolved::follow as follow_with_resolver};
+pub(super) use self::{
+    report::{name_other_servers, report},
+    resolved::follow as follow_with_resolver,
+};
 use crate::cli::{
     ask,
     cluster::folder::{self, LAN_FILE},
@@ -36,22 +39,25 @@ const UI_PORT: u16 = 8501;
 /// The file stays when the server is closed. A restore would put a missing one back, and copying a directory deletes no file.
 const CLOSED: &str = "# `lictor setup -lan=false` has written this file. The server is closed to its network.\n";
 
-/// Returns the user's choice: that of the flag, or the answer for a new server. `None`: it stays as it is.
+/// Returns the user's choice: that of the flag, or the answer for a new server. `None`: it stays as it is. `address` is the one
+/// that the server will have.
 ///
 /// # Errors
-/// The input has ended, or the server is in no network.
+/// The input has ended, or the server would be open without being in a network.
 pub(super) fn choice(
     context: &mut Context<'_>,
+    server: &Server,
     flag: Option<bool>,
     address: IpAddr,
-    is_new: bool,
 ) -> Result<Option<bool>, String> {
     let is_in_network = address.is_ipv4() && !address.is_loopback();
-    if flag == Some(true) && !is_in_network {
+    let is_open = written_dns_port(&server.master_dir().join(LAN_FILE))?.is_some();
+    if flag.unwrap_or(is_open) && !is_in_network {
         return Err(format!(
-            "-lan needs an IPv4 address in a network, and the server has {address}. Add -bind=ADDRESS"
+            "-lan needs an IPv4 address in a network, and {address} is none. Pass another -bind, or -lan=false"
         ));
     }
+    let is_new = !server.master_dir().join("agent.hcl").exists();
     // A script may inherit the terminal's input, but its output usually goes elsewhere.
     let asks = flag.is_none() && is_new && is_in_network && context.terminal.can_ask && context.terminal.is_screen;
     if !asks {
@@ -64,29 +70,44 @@ pub(super) fn choice(
     ask::confirm(context, "Open the server to this network?").map(Some)
 }
 
-/// Writes the file for all servers in the cluster directory. `wanted` is the result of [`choice`].
+/// Writes the file for all servers in the cluster directory. `wanted` is the result of [`choice`]. Returns the names of the other
+/// servers that may not have it yet.
 ///
 /// # Errors
-/// A file cannot be read or written.
-pub(super) fn write_files(context: &mut Context<'_>, server: &Server, wanted: Option<bool>) -> Result<(), String> {
+/// A file cannot be read or written, or the server's other settings contradict it.
+pub(super) fn write_files(
+    context: &mut Context<'_>,
+    server: &Server,
+    wanted: Option<bool>,
+) -> Result<Vec<String>, String> {
     let own = server.master_dir().join(LAN_FILE);
-    let text = match (wanted, written_dns_port(&own)?) {
-        (Some(true), _) => open(server.record.address, dns_port(context, server)),
-        (None, Some(port)) => open(server.record.address, port),
-        _ if own.exists() => CLOSED.to_owned(),
-        _ => return Ok(()),
+    let written = written_dns_port(&own)?;
+    let port = match wanted {
+        Some(true) => Some(dns_port(context, server)),
+        Some(false) => None,
+        None => written,
+    };
+    let text = match port {
+        Some(port) => {
+            if written.is_none() {
+                write_own(server, &own, &open(port, None))?;
+            }
+            // The user's own files may move the web UI to another port, or disable it.
+            open(port, install::settings(&server.master_dir())?.lan.ui)
+        }
+        None if own.exists() => CLOSED.to_owned(),
+        None => return Ok(Vec::new()),
     };
     write_own(server, &own, &text)?;
-    let configs = folder::configs(&server.home.cluster())?;
-    for config in configs.iter().filter(|config| config.is_server() && config.name != NAME) {
+    let mut outdated = Vec::new();
+    for config in folder::configs(&server.home.cluster())?.into_iter().filter(|it| it.is_server() && it.name != NAME) {
         let path = config.path.with_file_name(LAN_FILE);
-        if !fs::read_to_string(&path).is_ok_and(|present| present == text) {
+        if wanted.is_some() || !fs::read_to_string(&path).is_ok_and(|present| present == text) {
             folder::write(&path, &text)?;
-            let (path, name) = (path.display(), &config.name);
-            context.say(&format!("Copy {path} to the config directory of {name}, and restart its agent."));
+            outdated.push(config.name);
         }
     }
-    Ok(())
+    Ok(outdated)
 }
 
 /// Writes this server's file, unless its other settings contradict that. Such a file would stop every later `setup`.
@@ -127,11 +148,11 @@ fn dns_port(context: &mut Context<'_>, server: &Server) -> u16 {
     OTHER_DNS_PORT
 }
 
-fn open(address: IpAddr, dns_port: u16) -> String {
-    let ui = SocketAddr::new(address, UI_PORT);
+/// Returns the text of the file. `ui` is where alerts link to.
+fn open(dns_port: u16, ui: Option<SocketAddr>) -> String {
+    let url = ui.map(|address| format!("  ui_url          = \"https://{address}\"\n")).unwrap_or_default();
     format!(
         "# `lictor setup` writes this file again at each run. To change a setting, put it into another file, which is read later.\n\
-         lictor {{\n  announce_boards = true\n  lan_dns_port    = {dns_port}\n  lan_ui_port     = {UI_PORT}\n  \
-         ui_url          = \"https://{ui}\"\n}}\n"
+         lictor {{\n  announce_boards = true\n  lan_dns_port    = {dns_port}\n  lan_ui_port     = {UI_PORT}\n{url}}}\n"
     )
 }

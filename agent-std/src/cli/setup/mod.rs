@@ -101,10 +101,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if backup.is_some() {
         other_servers::check(&server)?;
     }
-    let is_new = !server.master_dir().join("agent.hcl").exists();
-    let wants_lan = lan::choice(context, lan_flag, bind.unwrap_or(server.record.address), is_new)?;
+    let wants_lan = lan::choice(context, &server, lan_flag, bind.unwrap_or(server.record.address))?;
     let installed = server.record.installed.clone();
-    let was_started = start(context, &mut server, bind, wants_lan, backup.as_ref()).map_err(|why| match backup {
+    let started = start(context, &mut server, bind, wants_lan, backup.as_ref()).map_err(|why| match backup {
         Some(_) => format!(
             "{why}\n\nThe restore is not finished: fix that, and repeat this command. The restored settings may need a file or \
              a directory that this machine lacks. If a file or {} is damaged, move it away.",
@@ -124,7 +123,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let settings = install::settings(&server.config_dir())?;
     lan::follow_with_resolver(context, &server, &settings);
-    Ok(report(context, &server, &settings, if was_started { "is running" } else { "was already running" })?)
+    report(context, &server, &settings, if started.was_needed { "is running" } else { "was already running" })?;
+    lan::name_other_servers(context, &server, &started.outdated_servers);
+    Ok(())
 }
 
 fn open_backup(context: &mut Context<'_>, path: &str, home: &Home) -> Result<Backup, String> {
@@ -152,14 +153,22 @@ fn name_installed_files(context: &mut Context<'_>, server: &Server, before: &BTr
     }
 }
 
-/// Makes the server run, at the address `bind` if that is given. Returns whether it had to be started.
+/// The result of [`start`].
+struct Started {
+    /// Whether the server had to be started.
+    was_needed: bool,
+    /// The other servers that may lack their file for `-lan`.
+    outdated_servers: Vec<String>,
+}
+
+/// Makes the server run, at the address `bind` if that is given.
 fn start(
     context: &mut Context<'_>,
     server: &mut Server,
     bind: Option<IpAddr>,
     wants_lan: Option<bool>,
     backup: Option<&Backup>,
-) -> Result<bool, String> {
+) -> Result<Started, String> {
     write_files(context, server)?;
     backups::remove_former_check(server)?;
     server.save()?;
@@ -170,7 +179,7 @@ fn start(
     {
         relocate::write_files(context, server, wanted)?;
     }
-    lan::write_files(context, server, wants_lan)?;
+    let outdated_servers = lan::write_files(context, server, wants_lan)?;
     if backup.is_some() && server.record.moved_from.is_some() {
         server.record.moved_by_restore = true;
         server.save()?;
@@ -178,7 +187,7 @@ fn start(
     if backup.is_none() {
         note_lost_data(server)?;
     }
-    first_token::start(context, server)
+    Ok(Started { was_needed: first_token::start(context, server)?, outdated_servers })
 }
 
 /// Tells a server without data that it had some. It gets a first token, so it would take itself for a new cluster.
@@ -340,8 +349,12 @@ fn report(context: &mut Context<'_>, server: &Server, settings: &Settings, state
         Runner::Systemd => "starts by itself".to_owned(),
         Runner::User => format!("does not start by itself: run `{command} setup` again"),
     };
+    let web_ui = match settings.lan.ui {
+        Some(address) => format!("https://{address}{}", settings.web.ui.path),
+        None => "http://127.0.0.1:8500/ui/".to_owned(),
+    };
     context.say(&columns(&[
-        row(["Web UI", "http://127.0.0.1:8500/ui/"]),
+        row(["Web UI", &web_ui]),
         row(["Log in with", &format!("the token in {}", server.management_token().display())]),
         row(["Backups", &format!("every six hours, in {}", server.backup_dir().display())]),
         row(["Backup now", &format!("{} backup FILE", server.command(context))]),
@@ -356,7 +369,7 @@ fn report(context: &mut Context<'_>, server: &Server, settings: &Settings, state
         if settings.lan == Lan::default() && settings.client_addresses().iter().all(IpAddr::is_loopback) {
             let command = server.command(context);
             context.say(&format!(
-                "Its names and its web UI are closed to this network. `{command} setup -lan` opens them."
+                "This server's names and web UI are closed to its network. `{command} setup -lan` opens them."
             ));
         }
     }
