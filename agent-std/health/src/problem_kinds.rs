@@ -445,7 +445,7 @@ impl Announced {
             Self::NamesTaken(names) => {
                 let names = names.as_deref().unwrap_or("the names in its log");
                 let text = format!("it leaves {names} to another host, which has used that name within a day. Rename that host. If it is gone for \
-                     good, restart this server");
+                     good, restart the servers");
                 new(ProblemKind::LocalName, &text)
             }
             Self::NamesLeftOut(names) => {
@@ -463,8 +463,8 @@ impl Announced {
 /// Explains [`Announced::LanDnsClosed`] and [`Announced::LanUiClosed`].
 fn closed_port_text(what: &str, port: u16, setting: &str) -> String {
     format!(
-        "its {what} for the network is off, because it could not open port {port}. Stop the program that has it, or set another \
-         lictor.{setting}. Then restart the agent"
+        "its {what} for the network is off, because it could not open port {port}. If another program needs it, set another \
+         lictor.{setting}, or this agent may take the port at the next boot. Then restart the agent"
     )
 }
 

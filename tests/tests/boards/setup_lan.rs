@@ -49,8 +49,9 @@ fn a_laptop_gets_names_and_a_login_page_until_the_server_is_closed() {
         Instead(LAPTOP, IS_CLOSED),
         run("fails 'run `sudo lictor setup -lan`' lictor setup -lan"),
         // A refusal leaves nothing behind.
-        run("echo 'ui = false' > $CLUSTER/server-1/own.hcl && fails 'needs the web UI' sudo lictor setup -lan"),
-        run("test ! -e $CLUSTER/server-1/01-lan.hcl && rm $CLUSTER/server-1/own.hcl"),
+        run("echo 'ports { https = 8501 }\naddresses { https = \"10.0.0.1\" }' > /etc/lictor/own.hcl"),
+        run("fails 'choose another port' sudo lictor setup -lan"),
+        run("test ! -e $CLUSTER/server-1/01-lan.hcl -a ! -e /etc/lictor/01-lan.hcl && rm /etc/lictor/own.hcl"),
         // The laptop's own dnsmasq stands for a recursor that would answer.
         StartsInstead(LAPTOP, "dnsmasq -k --user=root --conf-file=/dev/null --address=/example.com/192.0.2.1"),
         run("echo 'recursors = [\"10.0.0.2\"]' > $CLUSTER/server-1/recursors.hcl"),
@@ -128,11 +129,12 @@ fn a_taken_port_is_named_and_left_to_its_program() {
         run("rm $CLUSTER/server-1/own.hcl && kill $(cat /run/dnsmasq.pid)"),
         Stops("dnsmasq"),
         run("sudo lictor setup | grep -x ' *server=/consul/10.0.0.1#8600'"),
-        run("sudo lictor setup -lan | grep -x ' *server=/consul/10.0.0.1'"),
+        run("sudo lictor setup -lan > said && grep -x ' *server=/consul/10.0.0.1' said && grep 'from port 8600' said"),
         // Links follow the web UI to another port.
         run("echo 'lictor { lan_ui_port = 8443 }' > $CLUSTER/server-1/own.hcl && sudo lictor setup"),
         run("lictor acl on-call alice | grep -F 'https://10.0.0.1:8443/ui/#token='"),
-        run("echo 'lictor { lan_ui_port = 0 }' > $CLUSTER/server-1/own.hcl && sudo lictor setup"),
+        run("sudo lictor setup -lan=false 2>&1 | grep 'server-1 stays open: remove lan_ui_port from'"),
+        run("echo 'lictor { lan_ui_port = 0 }' > $CLUSTER/server-1/own.hcl && sudo lictor setup -lan"),
         run("lictor acl on-call bob > said && ! grep '#token' said"),
         run("fails 'or -lan=false' sudo lictor setup -bind=127.0.0.1"),
     ]);
@@ -156,10 +158,14 @@ fn a_terminal_is_asked_once_and_the_choice_follows_a_move_and_a_restore() {
         laptop_sees("getent hosts oven.local", "10.0.0.7"),
         run("sudo lictor backup backup.tar && lictor device stop oven && sudo lictor stop"),
         run("rm -r /opt/home/.local /etc/lictor/* /var/lib/lictor /var/lib/lictor-backup"),
+        // The new machine has a DNS server.
+        StartsInstead(SERVER, "dnsmasq -k --user=root --conf-file=/dev/null --no-resolv"),
+        ShowsInstead("server-1", "dig @10.0.0.7 example.com", "REFUSED"),
         run("sudo lictor setup -restore=backup.tar > said && lictor device start oven"),
+        run("grep 'Port 53 is used by dnsmasq' said"),
         run(HAS_FINGERPRINT),
         laptop_sees("getent hosts thermo.local", "10.0.0.7"),
-        laptop_sees("dig +short @10.0.0.7 oven.node.consul", "10.0.0.7"),
+        laptop_sees("dig +short @10.0.0.7 -p 8600 oven.node.consul", "10.0.0.7"),
     ]);
 }
 

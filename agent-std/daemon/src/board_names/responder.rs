@@ -18,7 +18,7 @@ use hickory_proto::rr::RecordType;
 use ipnet::Ipv4Net;
 use tokio::time::Instant;
 
-use self::lists::Lists;
+use self::{answers::Delivery, lists::Lists};
 use super::{
     claims::{Claimant, Claims},
     directory::{Directory, Entry, host_name},
@@ -38,6 +38,9 @@ const CHECK_BATCH: u32 = 50;
 const MAX_WAITING: usize = 256;
 /// Maximum number of questions of one query that are answered.
 const MAX_QUESTIONS: usize = 128;
+/// A multicast answer waits this long for that of a host with the same name, which has got the same query. That host may
+/// have been cut off during the last check, and two conflicting records make Avahi rename itself.
+const OWNER_DELAY: Duration = Duration::from_millis(375);
 /// The random delay of an answer that other hosts give too, in milliseconds (RFC 6762 §6).
 const SHARED_DELAY: (u32, u32) = (20, 120);
 /// The same if more known answers follow the query (RFC 6762 §7.2).
@@ -64,11 +67,12 @@ pub struct Responder {
     rng: Rng,
 }
 
-/// A query that waits for a check, or for its random delay.
+/// A query that waits for a check, or for its delay.
 struct Query {
     due: Instant,
     from: SocketAddrV4,
     id: u16,
+    delivery: Delivery,
     /// Only those about our names.
     questions: Vec<Question>,
     /// The members of our lists that the client has in its cache.
@@ -251,18 +255,19 @@ impl Responder {
         if questions.is_empty() || self.waiting.len() == MAX_WAITING {
             return;
         }
+        let delivery = self.delivery(from, &questions);
         let mut due = now;
-        for Question { name, .. } in &questions {
+        for Question { name, .. } in questions.iter().filter(|it| self.directory.entries.contains_key(&it.name)) {
             due = due.max(self.claims.check(now, name));
-            if let Some(Entry::Instance(instance)) = self.directory.entries.get(name) {
-                due = due.max(self.claims.check(now, &instance.host));
+            if delivery == Delivery::Multicast {
+                due = due.max(now + OWNER_DELAY);
             }
         }
-        if from.port() == GROUP.port() && questions.iter().any(|question| self.lists.has(&question.name)) {
+        if delivery == Delivery::Multicast && questions.iter().any(|question| self.lists.has(&question.name)) {
             let (least, most) = if message.is_truncated { TRUNCATED_DELAY } else { SHARED_DELAY };
             let millis = least + self.rng.next_u32() % (most - least);
             due = due.max(now + Duration::from_millis(millis.into()));
         }
-        self.waiting.push(Query { due, from, id: message.id, questions, known });
+        self.waiting.push(Query { due, from, id: message.id, delivery, questions, known });
     }
 }

@@ -239,6 +239,15 @@ fn a_host_whose_probes_were_missed_is_found_before_the_next_answer() {
 }
 
 #[test]
+fn a_host_that_was_cut_off_during_the_last_check_answers_the_laptop_first() {
+    let mut network = Network::settled();
+    network.hear(LAPTOP, &query("thermo.local", RecordType::A));
+    assert_eq!(network.pass(Duration::from_millis(300)), []);
+    network.hear(NAS, &response("thermo.local", 120, Data::A(NAS)));
+    assert_eq!(network.pass(SECOND), []);
+}
+
+#[test]
 fn other_servers_and_the_board_itself_are_no_conflict() {
     let mut network = Network::settled();
     // Its catalog is a moment ahead.

@@ -1,6 +1,10 @@
 //! Copies the server's config files from the cluster directory to where it reads them.
 
-use std::{collections::BTreeMap, fs, io, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use agent_base::{
     text::{hex, io_error_text},
@@ -8,7 +12,7 @@ use agent_base::{
 };
 use agent_config::{
     Settings,
-    load::{self, Sources},
+    load::{self, Format, Sources},
 };
 use sha2::{Digest as _, Sha256};
 
@@ -79,9 +83,31 @@ pub(in crate::cli) fn check(server: &Server, folder: &Path) -> Result<(), String
 /// # Errors
 /// They are invalid.
 pub(in crate::cli) fn settings(folder: &Path) -> Result<Settings, String> {
-    let written = load::read_all(&Sources { paths: vec![folder.to_owned()], ..Sources::default() });
-    let settings = written.and_then(load::Loaded::whole).and_then(|written| Settings::resolve(written, false));
-    settings.map_err(|why| invalid(folder, &why))
+    resolve(vec![folder.to_owned()]).map_err(|why| invalid(folder, &why))
+}
+
+/// Reads the master copy together with the user's own files in the config directory, as the server will after [`copy_files`].
+///
+/// # Errors
+/// They are invalid.
+pub(in crate::cli) fn next_settings(server: &Server) -> Result<Settings, String> {
+    let (master, config) = (server.master_dir(), server.config_dir());
+    let mut paths = BTreeMap::new();
+    for name in file_names(&config).unwrap_or_default() {
+        if !server.record.installed.contains_key(&name) {
+            paths.insert(name.clone(), config.join(name));
+        }
+    }
+    for name in file_names(&master).map_err(|error| failed("reading", &master, &error))? {
+        paths.insert(name.clone(), master.join(name));
+    }
+    let paths = paths.into_values().filter(|path| Format::of(path).is_some());
+    resolve(paths.collect()).map_err(|why| invalid(&master, &why))
+}
+
+fn resolve(paths: Vec<PathBuf>) -> Result<Settings, String> {
+    let written = load::read_all(&Sources { paths, ..Sources::default() });
+    written.and_then(load::Loaded::whole).and_then(|written| Settings::resolve(written, false))
 }
 
 fn invalid(folder: &Path, why: &str) -> String {

@@ -19,7 +19,7 @@ use agent_config::{
 };
 
 pub(super) use self::{
-    report::{name_other_servers, report},
+    report::{name_other_servers, report, warn_of_open_servers},
     resolved::follow as follow_with_resolver,
 };
 use crate::cli::{
@@ -51,8 +51,11 @@ pub(super) fn choice(
     address: IpAddr,
 ) -> Result<Option<bool>, String> {
     let is_in_network = address.is_ipv4() && !address.is_loopback();
-    let is_open = written_dns_port(&server.master_dir().join(LAN_FILE))?.is_some();
-    if flag.unwrap_or(is_open) && !is_in_network {
+    let is_open = match flag {
+        Some(is_open) => is_open,
+        None => written_dns_port(&server.master_dir().join(LAN_FILE))?.is_some(),
+    };
+    if is_open && !is_in_network {
         return Err(format!(
             "-lan needs an IPv4 address in a network, and {address} is none. Pass another -bind, or -lan=false"
         ));
@@ -81,22 +84,16 @@ pub(super) fn write_files(
     wanted: Option<bool>,
 ) -> Result<Vec<String>, String> {
     let own = server.master_dir().join(LAN_FILE);
-    let written = written_dns_port(&own)?;
     let port = match wanted {
-        Some(true) => Some(dns_port(context, server)),
+        Some(true) => Some(DNS_PORT),
         Some(false) => None,
-        None => written,
+        None => written_dns_port(&own)?,
     };
     let text = match port {
-        Some(port) => {
-            if written.is_none() {
-                write_own(server, &own, &open(port, None))?;
-            }
-            // The user's own files may move the web UI to another port, or disable it.
-            open(port, install::settings(&server.master_dir())?.lan.ui)
-        }
-        None if own.exists() => CLOSED.to_owned(),
-        None => return Ok(Vec::new()),
+        Some(port) => open_text(context, server, &own, port)?,
+        // An empty file is damaged, and a restore puts it back.
+        None if wanted.is_none() && install::is_lost(&own) || !own.exists() => return Ok(Vec::new()),
+        None => CLOSED.to_owned(),
     };
     write_own(server, &own, &text)?;
     let mut outdated = Vec::new();
@@ -110,6 +107,27 @@ pub(super) fn write_files(
     Ok(outdated)
 }
 
+/// Returns the text for a server that is open. DNS gets `port`, unless that is 53 and the server cannot have it.
+fn open_text(context: &mut Context<'_>, server: &Server, path: &Path, port: u16) -> Result<String, String> {
+    let obstacle = if port == DNS_PORT { obstacle_at_dns_port(context, server) } else { None };
+    let port = if obstacle.is_some() { OTHER_DNS_PORT } else { port };
+    let written = written_dns_port(path).ok().flatten();
+    if written != Some(port) {
+        write_own(server, path, &text(port, None))?;
+    }
+    // The user's own files may change either port, or disable it.
+    let lan = install::next_settings(server)?.lan;
+    if lan.dns.is_some_and(|address| address.port() == port) {
+        if let Some(why) = obstacle {
+            context.say(&format!("Port {DNS_PORT} {why}, so DNS answers on port {port}."));
+        }
+        if let Some(before) = written.filter(|before| *before != port) {
+            context.say(&format!("DNS moves from port {before} to {port}, so update the line in your router."));
+        }
+    }
+    Ok(text(port, lan.ui))
+}
+
 /// Writes this server's file, unless its other settings contradict that. Such a file would stop every later `setup`.
 fn write_own(server: &Server, path: &Path, text: &str) -> Result<(), String> {
     let before = fs::read_to_string(path).ok();
@@ -117,7 +135,7 @@ fn write_own(server: &Server, path: &Path, text: &str) -> Result<(), String> {
         return Ok(());
     }
     folder::write(path, text)?;
-    let Err(why) = install::check(server, &server.master_dir()) else { return Ok(()) };
+    let Err(why) = install::next_settings(server) else { return Ok(()) };
     match before {
         Some(before) => folder::write(path, &before)?,
         None => install::delete(path)?,
@@ -130,26 +148,24 @@ fn written_dns_port(path: &Path) -> Result<Option<u16>, String> {
     if !path.exists() {
         return Ok(None);
     }
-    let values = load::parse(&load::read(path)?, Format::Hcl).map_err(|why| format!("{}: {why}", path.display()))?;
+    let values = load::parse(&load::read(path)?, Format::Hcl);
+    let values =
+        values.map_err(|why| format!("{}: {why}. `setup -lan` or `setup -lan=false` replaces it", path.display()))?;
     Ok(values["lictor"]["lan_dns_port"].as_u64().and_then(|port| port.try_into().ok()))
 }
 
-/// Returns 53 if the server can have it. Otherwise it says why not.
-fn dns_port(context: &mut Context<'_>, server: &Server) -> u16 {
+/// Returns why the server cannot have port 53. `None`: it can, or has it already.
+fn obstacle_at_dns_port(context: &Context<'_>, server: &Server) -> Option<String> {
     let address = SocketAddr::new(server.record.address, DNS_PORT);
     let listens_there = |settings: Settings| settings.lan.dns == Some(address) || settings.has_dns_at(address);
-    let has_it = install::settings(&server.config_dir()).is_ok_and(listens_there)
-        && ports::closed(context, server).is_ok_and(|closed| !closed.contains(&DNS_PORT));
-    if has_it {
-        return DNS_PORT;
-    }
-    let Some(why) = ports::obstacle(address) else { return DNS_PORT };
-    context.say(&format!("Port {DNS_PORT} {why}, so DNS answers on port {OTHER_DNS_PORT}."));
-    OTHER_DNS_PORT
+    let has_it = server.answers()
+        && install::settings(&server.config_dir()).is_ok_and(listens_there)
+        && !ports::closed(context, server).is_ok_and(|closed| closed.contains(&DNS_PORT));
+    if has_it { None } else { ports::obstacle(address) }
 }
 
 /// Returns the text of the file. `ui` is where alerts link to.
-fn open(dns_port: u16, ui: Option<SocketAddr>) -> String {
+fn text(dns_port: u16, ui: Option<SocketAddr>) -> String {
     let url = ui.map(|address| format!("  ui_url          = \"https://{address}\"\n")).unwrap_or_default();
     format!(
         "# `lictor setup` writes this file again at each run. To change a setting, put it into another file, which is read later.\n\

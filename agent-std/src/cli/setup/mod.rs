@@ -125,6 +125,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     lan::follow_with_resolver(context, &server, &settings);
     report(context, &server, &settings, if started.was_needed { "is running" } else { "was already running" })?;
     lan::name_other_servers(context, &server, &started.outdated_servers);
+    if wants_lan == Some(false) {
+        lan::warn_of_open_servers(context, &server, &settings)?;
+    }
     Ok(())
 }
 

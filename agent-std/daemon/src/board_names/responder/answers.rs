@@ -1,6 +1,6 @@
 //! Writes the answer to a query, from what is known when it is due.
 
-use std::{collections::HashSet, time::Duration};
+use std::{collections::HashSet, net::SocketAddrV4, time::Duration};
 
 use hickory_proto::rr::RecordType;
 use tokio::time::Instant;
@@ -18,7 +18,7 @@ const MAX_ONE_SHOT_MEMBERS: usize = 40;
 
 /// How an answer reaches its client.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Delivery {
+pub enum Delivery {
     Multicast,
     Unicast,
     /// To an ordinary DNS client, which does not send from port 5353.
@@ -26,15 +26,19 @@ enum Delivery {
 }
 
 impl Responder {
-    pub(super) fn answer(&mut self, now: Instant, query: Query) -> Vec<Datagram> {
+    pub(super) fn delivery(&self, from: SocketAddrV4, questions: &[Question]) -> Delivery {
         let accepts_unicast = |question: &Question| question.wants_unicast && !self.lists.has(&question.name);
-        let delivery = if query.from.port() != GROUP.port() {
+        if from.port() != GROUP.port() {
             Delivery::OneShot
-        } else if query.questions.iter().all(accepts_unicast) {
+        } else if questions.iter().all(accepts_unicast) {
             Delivery::Unicast
         } else {
             Delivery::Multicast
-        };
+        }
+    }
+
+    pub(super) fn answer(&mut self, now: Instant, query: Query) -> Vec<Datagram> {
+        let delivery = query.delivery;
         let mut reply = Message { is_response: true, ..Message::default() };
         for question in &query.questions {
             match self.directory.entries.get(&question.name) {
@@ -74,6 +78,7 @@ impl Responder {
         }
     }
 
+    /// The address of the board is not added, because a host with that name would not have answered this query.
     fn add_instance(&self, now: Instant, question: &Question, instance: &Instance, reply: &mut Message) {
         let (name, host) = (&question.name, &instance.host);
         if !self.is_current || !self.claims.is_free(now, name) || self.claims.is_taken(host) {
@@ -81,9 +86,6 @@ impl Responder {
         }
         if asks_for(question, RecordType::SRV) {
             reply.answers.push(record(name, Data::Srv { port: instance.port, host: host.clone() }));
-            if self.claims.is_free(now, host) {
-                reply.additionals.extend([record(host, Data::A(instance.address)), record(host, Data::Nsec)]);
-            }
         }
         if asks_for(question, RecordType::TXT) {
             reply.answers.push(record(name, Data::Txt));

@@ -10,7 +10,10 @@ use super::{DNS_PORT, ports, resolved};
 use crate::cli::{
     cluster::folder::{self, LAN_FILE},
     context::Context,
-    own_server::server::{NAME, Server},
+    own_server::{
+        install,
+        server::{NAME, Server},
+    },
 };
 
 /// Prints a paragraph for each part that is on.
@@ -59,19 +62,55 @@ pub(in crate::cli::setup) fn name_other_servers(context: &mut Context<'_>, serve
     for name in names {
         let path = server.home.cluster().join(name).join(LAN_FILE);
         context.say(&format!(
-            "\n{name} stays as it is until you copy {} to its config directory, and restart its agent.",
+            "\n{name} stays as it is until you copy {} to /etc/lictor there, and restart its agent.",
             path.display()
         ));
     }
 }
 
-/// The other servers have the same settings, so the router gets a line for each.
+/// Names the servers that the user's own files keep open after `-lan=false`. `settings` are those of this one.
+///
+/// # Errors
+/// The cluster directory cannot be read.
+pub(in crate::cli::setup) fn warn_of_open_servers(
+    context: &mut Context<'_>,
+    server: &Server,
+    settings: &Settings,
+) -> Result<(), String> {
+    for (name, lan) in [(NAME.to_owned(), settings.lan)].into_iter().chain(of_other_servers(server)?) {
+        let parts = [
+            ("announce_boards", lan.announce_boards.is_some()),
+            ("lan_dns_port", lan.dns.is_some()),
+            ("lan_ui_port", lan.ui.is_some()),
+        ];
+        let open: Vec<&str> = parts.into_iter().filter(|(_, is_on)| *is_on).map(|(setting, _)| setting).collect();
+        if !open.is_empty() {
+            let (open, folder) = (open.join(" and "), server.home.cluster().join(&name));
+            context.complain(&format!(
+                "\nWarning: {name} stays open: remove {open} from your own files in {}.",
+                folder.display()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns what the files in the cluster directory open on each other server. Files that only work on that machine are skipped.
+fn of_other_servers(server: &Server) -> Result<Vec<(String, Lan)>, String> {
+    let cluster = server.home.cluster();
+    let others = folder::configs(&cluster)?.into_iter().filter(|config| config.is_server() && config.name != NAME);
+    let lan_of = |name: &str| install::settings(&cluster.join(name)).ok().map(|settings| settings.lan);
+    Ok(others.filter_map(|config| lan_of(&config.name).map(|lan| (config.name, lan))).collect())
+}
+
+/// The router gets a line for each server that answers.
 fn dns_text(server: &Server, own: SocketAddr, domain: &str) -> Result<String, String> {
-    let configs = folder::configs(&server.home.cluster())?;
-    let others = configs.iter().filter(|it| it.is_server() && it.name != NAME).filter_map(|it| it.address);
-    let port = if own.port() == DNS_PORT { String::new() } else { format!("#{}", own.port()) };
-    let lines: String =
-        [own.ip()].into_iter().chain(others).map(|ip| format!("\n    server=/{domain}/{ip}{port}")).collect();
+    let others = of_other_servers(server)?.into_iter().filter_map(|(_, lan)| lan.dns);
+    let line = |address: SocketAddr| match address.port() {
+        DNS_PORT => format!("\n    server=/{domain}/{}", address.ip()),
+        port => format!("\n    server=/{domain}/{}#{port}", address.ip()),
+    };
+    let lines: String = [own].into_iter().chain(others).map(line).collect();
     let whom =
         if resolved::forwards() { "work on this machine. For all others" } else { "need a forwarder. For all PCs" };
     Ok(format!("\nNames that end with .{domain} {whom}, add this to your router or Pi-hole:\n{lines}"))
