@@ -444,8 +444,10 @@ impl Announced {
             }),
             Self::NamesTaken(names) => {
                 let names = names.as_deref().unwrap_or("the names in its log");
-                let text = format!("it leaves {names} to another host, which has used that name within a day. Rename that host. If it is gone for \
-                     good, restart the servers");
+                let text = format!(
+                    "it leaves {names} to another host, which has used that name within a day. Rename that host. If it \
+                     is gone for good, restart the servers"
+                );
                 new(ProblemKind::LocalName, &text)
             }
             Self::NamesLeftOut(names) => {

@@ -17,7 +17,8 @@ start() {
   install -d -o lictor /run/lictor
   eval "$(value lictor.service ExecStartPre; value lictor.service Environment)"
   eval "set -- $(value lictor.service ExecStart)"
-  (umask 077; exec env -i PATH="$PATH" setsid setpriv --reuid=lictor --regid=lictor --clear-groups --inh-caps=+net_bind_service --ambient-caps=+net_bind_service "$@") </dev/null >>/var/log/lictor.log 2>&1 &
+  caps='--inh-caps=+net_bind_service --ambient-caps=+net_bind_service'
+  (umask 077; exec env -i PATH="$PATH" setsid setpriv --reuid=lictor --regid=lictor --clear-groups $caps "$@") </dev/null >>/var/log/lictor.log 2>&1 &
   echo $! > /run/lictor.pid
   until curl -s -o /dev/null http://127.0.0.1:8500/; do runs || { cat /var/log/lictor.log >&2; exit 1; }; sleep 0.1; done
 }

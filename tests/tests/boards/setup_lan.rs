@@ -122,6 +122,8 @@ fn a_taken_port_is_named_and_left_to_its_program() {
         laptop_sees("dig +short @10.0.0.1 -p 8600 consul.service.consul", "10.0.0.1"),
         ShowsInstead("server-1", "lictor status -check", "LICTOR OK"),
         // The user's own file counts, and the server runs without that port.
+        run("echo 'lictor { lan_dns_port = 0 }' > $CLUSTER/server-1/own.hcl && sudo lictor setup -lan > said"),
+        run("! grep -i port said && grep 'lan_dns_port *= 53' $CLUSTER/server-1/01-lan.hcl"),
         run("echo 'lictor { lan_dns_port = 53 }' > $CLUSTER/server-1/own.hcl"),
         run("sudo lictor setup > said 2>&1 && grep 'Warning: port 53 is used by dnsmasq' said && ! grep server= said"),
         ShowsInstead("server-1", "lictor status", "could not open port 53"),

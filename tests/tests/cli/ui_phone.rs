@@ -1,4 +1,5 @@
-//! The web UI behind Caddy, with the files of `docs/reference/reverse-proxy.md`: an alert leads to its page, and nothing is open without a token.
+//! The web UI behind Caddy, with the files of `docs/reference/reverse-proxy.md`: an alert leads to its page, and nothing is
+//! open without a token.
 
 use std::{fs, process::Command, time::Duration};
 

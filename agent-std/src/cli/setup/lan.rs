@@ -108,22 +108,24 @@ pub(super) fn write_files(
 }
 
 /// Returns the text for a server that is open. DNS gets `port`, unless that is 53 and the server cannot have it.
-fn open_text(context: &mut Context<'_>, server: &Server, path: &Path, port: u16) -> Result<String, String> {
-    let obstacle = if port == DNS_PORT { obstacle_at_dns_port(context, server) } else { None };
-    let port = if obstacle.is_some() { OTHER_DNS_PORT } else { port };
+fn open_text(context: &mut Context<'_>, server: &Server, path: &Path, mut port: u16) -> Result<String, String> {
     let written = written_dns_port(path).ok().flatten();
     if written != Some(port) {
         write_own(server, path, &text(port, None))?;
     }
     // The user's own files may change either port, or disable it.
     let lan = install::next_settings(server)?.lan;
-    if lan.dns.is_some_and(|address| address.port() == port) {
-        if let Some(why) = obstacle {
-            context.say(&format!("Port {DNS_PORT} {why}, so DNS answers on port {port}."));
-        }
-        if let Some(before) = written.filter(|before| *before != port) {
-            context.say(&format!("DNS moves from port {before} to {port}, so update the line in your router."));
-        }
+    if lan.dns.map(|address| address.port()) != Some(port) {
+        return Ok(text(port, lan.ui));
+    }
+    if port == DNS_PORT
+        && let Some(why) = obstacle_at_dns_port(context, server)
+    {
+        port = OTHER_DNS_PORT;
+        context.say(&format!("Port {DNS_PORT} {why}, so DNS answers on port {port}."));
+    }
+    if let Some(before) = written.filter(|before| *before != port) {
+        context.say(&format!("DNS moves from port {before} to {port}, so update the line in your router."));
     }
     Ok(text(port, lan.ui))
 }

@@ -8,7 +8,8 @@ use std::{
 
 use agent_tests::{Result, cli::output, peers::root};
 
-/// The machine has no internet, so it also has what the manual installs. Avahi runs and systemd-resolved does not, as on a Raspberry Pi.
+/// The machine has no internet, so it also has what the manual installs. Avahi runs and systemd-resolved does not, as on a
+/// Raspberry Pi.
 const PACKAGES: &str = "systemd-sysv,udev,dbus,sudo,adduser,ca-certificates,curl,iproute2,e2fsprogs,linux-image-cloud-amd64,\
                         qemu-guest-agent,qemu-system-arm,bind9-dnsutils,nginx,iputils-ping,avahi-daemon,avahi-utils,\
                         libnss-mdns,systemd-resolved";

@@ -87,7 +87,7 @@ pub(in crate::cli::setup) fn warn_of_open_servers(
         if !open.is_empty() {
             let (open, folder) = (open.join(" and "), server.home.cluster().join(&name));
             context.complain(&format!(
-                "\nWarning: {name} stays open: remove {open} from your own files in {}.",
+                "\nWarning: {name} stays open: remove {open} from your own files in {}, or in /etc/lictor.",
                 folder.display()
             ));
         }
