@@ -19,16 +19,12 @@ mod esp32_boot;
 mod esp_idf;
 #[cfg(feature = "long")]
 mod esphome;
-#[cfg(feature = "long")]
-mod first_year;
 mod flash_settings;
 mod flash_tools;
 #[cfg(feature = "long")]
 mod fleet;
 #[cfg(feature = "long")]
 mod hardware;
-#[cfg(feature = "long")]
-mod home_network;
 #[cfg(feature = "long")]
 mod load_balancer;
 #[cfg(feature = "long")]

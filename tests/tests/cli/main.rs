@@ -7,6 +7,10 @@
 #[cfg(feature = "long")]
 mod clients;
 mod consul_command;
+#[cfg(feature = "long")]
+mod first_year;
+#[cfg(feature = "long")]
+mod home_network;
 mod metrics;
 #[cfg(feature = "long")]
 mod nomad;

@@ -197,8 +197,8 @@ pub const MODULES: &[Module] = &[
     module("setup_lan", Boards, 70),
     module("tutorial", Boards, 85),
     // It builds the packages of two releases, and boots a virtual machine several times.
-    Module { name: "first_year", area: Boards, seconds: 3600, alone: true, long: true },
-    Module { name: "home_network", area: Boards, seconds: 1200, alone: true, long: true },
+    Module { name: "first_year", area: Cli, seconds: 3600, alone: true, long: true },
+    Module { name: "home_network", area: Cli, seconds: 1200, alone: true, long: true },
     // It waits for a heartbeat deadline.
     Module { name: "two_sites", area: Boards, seconds: 200, alone: false, long: true },
     module("ui_access", Cli, 55),
@@ -295,7 +295,7 @@ impl Module {
 
     /// Whether it may start other firmware than the default one of the smallest board.
     pub fn starts_other_firmware(&self) -> bool {
-        self.area == Boards || self.name == "serve_stale"
+        self.area == Boards || ["home_network", "serve_stale"].contains(&self.name)
     }
 
     /// Whether it never waits and has no time limits, so that it can use the processor time that others leave.
@@ -388,7 +388,9 @@ mod tests {
             let parts = fs::read_dir(&path).into_iter().flatten().map(|entry| entry.unwrap().path());
             let files = parts.chain([path.with_extension("rs")]);
             let text: String = files.filter_map(|file| fs::read_to_string(file).ok()).collect();
-            let packs = [r#".arg("package")"#, r#".args(["package""#].iter().any(|call| text.contains(call));
+            let packs = [r#".arg("package")"#, r#".args(["package""#, "packages::build()"]
+                .iter()
+                .any(|call| text.contains(call));
             assert_eq!(module.packs(), packs, "{}", module.name);
         }
     }
