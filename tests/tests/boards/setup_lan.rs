@@ -80,6 +80,13 @@ fn a_laptop_gets_names_and_a_login_page_until_the_server_is_closed() {
         run("sudo lictor backup open.tar && sudo lictor setup -lan=false > said && ! grep https said"),
         Instead(LAPTOP, IS_CLOSED),
         laptop_sees("getent hosts oven.local || echo gone", "gone"),
+        run("sudo lictor setup -lan=false | grep 'was already running'"),
+        // A file that was written by hand keeps it open until it is deleted.
+        run("echo 'lictor { lan_ui_port = 8501 }' > /etc/lictor/own.hcl && sudo systemctl restart lictor"),
+        run("sudo lictor setup -lan=false 2>&1 | grep 'server-1 stays open'"),
+        laptop_sees("curl -sk https://10.0.0.1:8501/ui/", "<title>"),
+        run("rm /etc/lictor/own.hcl && sudo lictor setup | grep 'closed to its network'"),
+        Instead(LAPTOP, IS_CLOSED),
         // Neither a repetition nor an older backup opens it again.
         run("sudo lictor setup && sudo lictor setup -restore=open.tar"),
         Instead(LAPTOP, IS_CLOSED),

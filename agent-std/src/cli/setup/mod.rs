@@ -127,6 +127,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     lan::name_other_servers(context, &server, &started.outdated_servers);
     if wants_lan == Some(false) {
         lan::warn_of_open_servers(context, &server, &settings)?;
+        // The next run would not notice that the user has deleted a file from the config directory.
+        server.record.needs_restart |= settings.lan != Lan::default();
+        server.save()?;
     }
     Ok(())
 }
@@ -183,8 +186,6 @@ fn start(
         relocate::write_files(context, server, wanted)?;
     }
     let outdated_servers = lan::write_files(context, server, wants_lan)?;
-    // The server may still run with a file that the user has deleted from its config directory.
-    server.record.needs_restart |= wants_lan == Some(false) && server.master_dir().join(folder::LAN_FILE).exists();
     if backup.is_some() && server.record.moved_from.is_some() {
         server.record.moved_by_restore = true;
         server.save()?;
