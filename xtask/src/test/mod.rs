@@ -12,6 +12,7 @@ mod areas;
 mod build;
 pub mod deny;
 mod lints;
+mod load;
 pub mod long;
 mod plan;
 mod programs;

@@ -14,6 +14,7 @@ use std::{
 use super::{
     Setting,
     build::Built,
+    load,
     programs::{self, Program},
 };
 use crate::shell::{self, Result, lock};
@@ -21,7 +22,8 @@ use crate::shell::{self, Result, lock};
 /// How many programs run at the same time. A module runs [`programs::TESTS_AT_ONCE`] tests at a time, and most of these
 /// only wait.
 const AT_ONCE: usize = 7;
-/// How many of these programs may be ones that [compute](Built::computes).
+/// How many of these programs may be ones that [compute](Built::computes). Their slots never wait, so a run ends on any
+/// machine. The other slots only start a program if the processors [have time](load::has_time).
 const COMPUTING_AT_ONCE: usize = 2;
 /// Time between two lines that say how far the run is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
@@ -39,12 +41,36 @@ impl<'a> Queue<'a> {
         Queue { waiting, running: BTreeSet::new() }
     }
 
-    /// Takes the next program for one of the [`AT_ONCE`] slots.
+    /// The position of the next program for one of the [`AT_ONCE`] slots.
+    fn position_for(&self, slot: usize) -> Option<usize> {
+        self.waiting.iter().position(|built| slot < COMPUTING_AT_ONCE || !built.computes())
+    }
+
+    /// Takes the next program for a slot.
     fn next(&mut self, slot: usize) -> Option<&'a Built> {
-        let index = self.waiting.iter().position(|built| slot < COMPUTING_AT_ONCE || !built.computes())?;
-        let built = self.waiting.remove(index);
+        let built = self.waiting.remove(self.position_for(slot)?);
         self.running.insert(&built.title);
         Some(built)
+    }
+}
+
+/// Takes the next program for a slot as soon as it may start. The slots that wait take turns, so that each of them sees
+/// the load of the program that the one before has started.
+fn wait_for_next<'a>(
+    queue: &Mutex<Queue<'a>>,
+    slot: usize,
+    turn: &Mutex<()>,
+    mut has_time: impl FnMut() -> bool,
+) -> Option<&'a Built> {
+    if slot < COMPUTING_AT_ONCE {
+        return lock(queue).next(slot);
+    }
+    let _turn = lock(turn);
+    loop {
+        lock(queue).position_for(slot)?;
+        if has_time() {
+            return lock(queue).next(slot);
+        }
     }
 }
 
@@ -63,7 +89,8 @@ pub fn run(programs: &[Built], setting: &Setting) -> Result<()> {
 /// Runs `programs`, and adds their results to `ends`. The whole run has `total` programs.
 fn work_off(programs: Vec<&Built>, slots: usize, setting: &Setting, ends: &mut Vec<Result<()>>, total: usize) {
     let queue = &Mutex::new(Queue::new(programs));
-    let next = |slot| lock(queue).next(slot);
+    let turn = &Mutex::new(());
+    let next = |slot| wait_for_next(queue, slot, turn, load::has_time);
     let (sender, receiver) = mpsc::channel();
     thread::scope(|scope| {
         for (slot, sender) in vec![sender; slots].into_iter().enumerate() {
@@ -102,5 +129,22 @@ mod tests {
         let started = Vec::from_iter((0..AT_ONCE).filter_map(|slot| Some(queue.next(slot)?.title.as_str())));
         assert_eq!(started, ["ui_pages", "agent-core", "site", "agent-store", "server_kill"]);
         assert_eq!(queue.next(0).unwrap().title, "agent-api");
+    }
+
+    #[test]
+    fn a_busy_machine_only_fills_the_slots_that_never_wait() {
+        let programs = ["site", "server_kill", "on_call"].map(Built::stand_in);
+        let (queue, turn) = (Mutex::new(Queue::new(programs.iter().collect())), Mutex::new(()));
+        let mut measurements = [false, false, true].into_iter();
+        let started = wait_for_next(&queue, COMPUTING_AT_ONCE, &turn, || measurements.next().unwrap());
+        assert_eq!((started.unwrap().title.as_str(), measurements.len()), ("site", 0));
+
+        // While a slot waits, the first one takes all programs. That ends the wait.
+        let is_always_busy = || {
+            assert!(wait_for_next(&queue, 0, &turn, || false).is_some());
+            false
+        };
+        assert!(wait_for_next(&queue, COMPUTING_AT_ONCE, &turn, is_always_busy).is_none());
+        assert_eq!(lock(&queue).running.len(), programs.len());
     }
 }
