@@ -186,6 +186,8 @@ fn start(
         relocate::write_files(context, server, wanted)?;
     }
     let outdated_servers = lan::write_files(context, server, wants_lan)?;
+    // The server may still run with a file that the user has deleted from its config directory.
+    server.record.needs_restart |= wants_lan == Some(false);
     if backup.is_some() && server.record.moved_from.is_some() {
         server.record.moved_by_restore = true;
         server.save()?;

@@ -86,8 +86,9 @@ pub(in crate::cli::setup) fn warn_of_open_servers(
         let open: Vec<&str> = parts.into_iter().filter(|(_, is_on)| *is_on).map(|(setting, _)| setting).collect();
         if !open.is_empty() {
             let (open, folder) = (open.join(" and "), server.home.cluster().join(&name));
+            let then = if name == NAME { "repeat this command" } else { "restart its agent" };
             context.complain(&format!(
-                "\nWarning: {name} stays open: remove {open} from your own files in {}, or in /etc/lictor.",
+                "\nWarning: {name} stays open: remove {open} from your own files in {}, or in /etc/lictor, and {then}.",
                 folder.display()
             ));
         }
