@@ -17,6 +17,7 @@ const LAPTOP: &[&str] = &["laptop"];
 const ADD_BOARD: &str = "lictor device setup -board=emulated oven";
 /// Succeeds if the laptop gets nothing from the server.
 const IS_CLOSED: &str = "! curl -sk https://10.0.0.1:8501/ui/ && ! dig +tries=1 @10.0.0.1 consul.service.consul";
+/// Opens the web UI with a config file that `setup` does not know.
 const OPEN_BY_HAND: &str =
     "echo 'lictor { lan_ui_port = 8501 }' > /etc/lictor/own.hcl && sudo systemctl restart lictor";
 /// Succeeds if `setup` has printed the fingerprint of the certificate that the web UI shows.
@@ -93,7 +94,7 @@ fn a_laptop_gets_names_and_a_login_page_until_the_server_is_closed() {
         run("rm /etc/lictor/own.hcl && sudo lictor setup | grep 'closed to its network'"),
         Instead(LAPTOP, IS_CLOSED),
         // Neither a repetition nor an older backup opens it again.
-        run("sudo lictor setup && sudo lictor setup -restore=open.tar"),
+        run("sudo lictor setup | grep 'was already running' && sudo lictor setup -restore=open.tar"),
         Instead(LAPTOP, IS_CLOSED),
     ]);
 }

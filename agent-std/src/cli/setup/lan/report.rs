@@ -88,7 +88,7 @@ pub(in crate::cli::setup) fn warn_of_open_servers(
             let (open, folder) = (open.join(" and "), server.home.cluster().join(&name));
             let then = if name == NAME { "repeat this command" } else { "restart its agent" };
             context.complain(&format!(
-                "\nWarning: {name} stays open: remove {open} from your own files in {}, or in /etc/lictor, and {then}.",
+                "\nWarning: {name} stays open: remove {open} from your own files in {} and in its /etc/lictor. Then {then}.",
                 folder.display()
             ));
         }
