@@ -17,9 +17,6 @@ const LAPTOP: &[&str] = &["laptop"];
 const ADD_BOARD: &str = "lictor device setup -board=emulated oven";
 /// Succeeds if the laptop gets nothing from the server.
 const IS_CLOSED: &str = "! curl -sk https://10.0.0.1:8501/ui/ && ! dig +tries=1 @10.0.0.1 consul.service.consul";
-/// Opens the web UI with a config file that `setup` does not know.
-const OPEN_BY_HAND: &str =
-    "echo 'lictor { lan_ui_port = 8501 }' > /etc/lictor/own.hcl && sudo systemctl restart lictor";
 /// Succeeds if `setup` has printed the fingerprint of the certificate that the web UI shows.
 const HAS_FINGERPRINT: &str = r#"address=$(sed -n 's,^Web UI *https://\(.*\)/ui/$,\1,p' said)
 shown=$(openssl s_client -connect $address </dev/null | openssl x509 -noout -fingerprint -sha256 | cut -d= -f2)
@@ -83,15 +80,13 @@ fn a_laptop_gets_names_and_a_login_page_until_the_server_is_closed() {
         run("sudo lictor backup open.tar && sudo lictor setup -lan=false > said && ! grep https said"),
         Instead(LAPTOP, IS_CLOSED),
         laptop_sees("getent hosts oven.local || echo gone", "gone"),
-        // A file that was written by hand keeps it open until it is deleted.
-        run(OPEN_BY_HAND),
+        run("sudo lictor setup -lan=false | grep 'was already running'"),
+        // A file that was written by hand keeps it open until it is deleted, and the server restarts.
+        run("echo 'lictor { lan_ui_port = 8501 }' > /etc/consul.d/own.hcl && sudo systemctl restart lictor"),
+        run("sudo lictor setup -lan=false > said 2>&1 && grep 'server-1 stays open' said && ! grep 'are closed' said"),
+        run("rm /etc/consul.d/own.hcl && sudo lictor setup > said && ! grep 'are closed' said"),
         laptop_sees("curl -sk https://10.0.0.1:8501/ui/", "<title>"),
-        run("rm /etc/lictor/own.hcl && sudo lictor setup -lan=false"),
-        Instead(LAPTOP, IS_CLOSED),
-        run(OPEN_BY_HAND),
-        run("sudo lictor setup -lan=false 2>&1 | grep 'server-1 stays open'"),
-        laptop_sees("curl -sk https://10.0.0.1:8501/ui/", "<title>"),
-        run("rm /etc/lictor/own.hcl && sudo lictor setup | grep 'closed to its network'"),
+        run("sudo lictor setup -lan=false | grep 'are closed to its network'"),
         Instead(LAPTOP, IS_CLOSED),
         // Neither a repetition nor an older backup opens it again.
         run("sudo lictor setup | grep 'was already running' && sudo lictor setup -restore=open.tar"),

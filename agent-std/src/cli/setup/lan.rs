@@ -19,6 +19,7 @@ use agent_config::{
 };
 
 pub(super) use self::{
+    ports::running,
     report::{name_other_servers, report, warn_of_open_servers},
     resolved::follow as follow_with_resolver,
 };

@@ -127,9 +127,6 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     lan::name_other_servers(context, &server, &started.outdated_servers);
     if wants_lan == Some(false) {
         lan::warn_of_open_servers(context, &server, &settings)?;
-        // The next run would not notice that the user has deleted a file from the config directory.
-        server.record.needs_restart |= settings.lan != Lan::default();
-        server.save()?;
     }
     Ok(())
 }
@@ -186,8 +183,10 @@ fn start(
         relocate::write_files(context, server, wanted)?;
     }
     let outdated_servers = lan::write_files(context, server, wants_lan)?;
-    // The server may still run with a file that the user has deleted from its config directory.
-    server.record.needs_restart |= wants_lan == Some(false);
+    if wants_lan == Some(false) && server.answers() {
+        // The server may still run with a config file that the user has deleted.
+        server.record.needs_restart |= lan::running(context, server) != Ok(Lan::default());
+    }
     if backup.is_some() && server.record.moved_from.is_some() {
         server.record.moved_by_restore = true;
         server.save()?;
@@ -374,7 +373,8 @@ fn report(context: &mut Context<'_>, server: &Server, settings: &Settings, state
         context.say("\nOnly emulated boards can reach this address.");
     } else {
         context.say(&format!("\nBoards store this address, so reserve {address} for this machine in your router."));
-        if settings.lan == Lan::default() && settings.client_addresses().iter().all(IpAddr::is_loopback) {
+        let is_closed = settings.lan == Lan::default() && lan::running(context, server)? == Lan::default();
+        if is_closed && settings.client_addresses().iter().all(IpAddr::is_loopback) {
             let command = server.command(context);
             context.say(&format!(
                 "This server's names and web UI are closed to its network. `{command} setup -lan` opens them."

@@ -5,7 +5,7 @@ use std::{fmt::Display, time::Duration};
 
 use agent_base::{go_duration::format_duration, model::Nanos, product};
 use agent_config::{
-    AclDefault, AclDown, Listen, Settings, TlsRules, TlsVersion,
+    AclDefault, AclDown, Lan, Listen, Settings, TlsRules, TlsVersion,
     definition::{Check, Service},
     secret::Secret,
 };
@@ -20,6 +20,7 @@ pub(super) fn shown(settings: &Settings, own: &Settings, node_id: &str) -> Value
     let parts = [
         agent(settings, own, node_id),
         addresses(settings),
+        offered_to_lan(own.lan),
         members(settings),
         gossip("LAN", &settings.gossip),
         gossip("WAN", &settings.gossip_wan),
@@ -38,6 +39,11 @@ pub(super) fn shown(settings: &Settings, own: &Settings, node_id: &str) -> Value
         }
     }
     Value::Object(all)
+}
+
+/// The addresses that the agent has opened to its network at its start. A part that is off is `null`.
+fn offered_to_lan(lan: Lan) -> Value {
+    json!({"AnnounceBoardsAddr": lan.announce_boards, "LANDNSAddr": lan.dns, "LANUIAddr": lan.ui})
 }
 
 fn span(span: Duration) -> String {

@@ -1,4 +1,4 @@
-//! Finds out whether the server has a port at its address, and what keeps it from that otherwise.
+//! Finds out what the running server has opened to its network, and what keeps it from a port.
 
 use std::{
     io,
@@ -6,17 +6,32 @@ use std::{
 };
 
 use agent_base::{os, text::one_line};
+use agent_config::Lan;
 use agent_health::Announced;
+use serde_json::Value;
 
 use crate::cli::{context::Context, own_server::server::Server};
+
+/// Returns the parts that are on in the running server. Its config files may have changed since its start.
+///
+/// # Errors
+/// The server does not answer.
+pub(in crate::cli::setup) fn running(context: &Context<'_>, server: &Server) -> Result<Lan, String> {
+    let own = read_self(context, server)?;
+    let address = |name: &str| own["DebugConfig"][name].as_str().unwrap_or_default();
+    Ok(Lan {
+        announce_boards: address("AnnounceBoardsAddr").parse().ok(),
+        dns: address("LANDNSAddr").parse().ok(),
+        ui: address("LANUIAddr").parse().ok(),
+    })
+}
 
 /// Returns the ports for its network that the running server could not open.
 ///
 /// # Errors
 /// The server does not answer.
 pub(super) fn closed(context: &Context<'_>, server: &Server) -> Result<Vec<u16>, String> {
-    let client = server.connect(context, &server.management_token())?;
-    let own = client.read("/v1/agent/self", &[]).map_err(|error| format!("Error asking the server: {error}"))?;
+    let own = read_self(context, server)?;
     let tags = own["Member"]["Tags"].as_object().into_iter().flatten();
     let tags: Vec<_> = tags.filter_map(|(tag, value)| Some((tag.as_str(), value.as_str()?))).collect();
     let ports = Announced::parse(tags.into_iter()).filter_map(|problem| match problem {
@@ -24,6 +39,11 @@ pub(super) fn closed(context: &Context<'_>, server: &Server) -> Result<Vec<u16>,
         _ => None,
     });
     Ok(ports.collect())
+}
+
+fn read_self(context: &Context<'_>, server: &Server) -> Result<Value, String> {
+    let client = server.connect(context, &server.management_token())?;
+    client.read("/v1/agent/self", &[]).map_err(|error| format!("Error asking the server: {error}"))
 }
 
 /// Returns why this command cannot open a port, as the rest of a sentence about it.

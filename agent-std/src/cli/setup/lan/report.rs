@@ -71,13 +71,16 @@ pub(in crate::cli::setup) fn name_other_servers(context: &mut Context<'_>, serve
 /// Names the servers that the user's own files keep open after `-lan=false`. `settings` are those of this one.
 ///
 /// # Errors
-/// The cluster directory cannot be read.
+/// The server does not answer, or the cluster directory cannot be read.
 pub(in crate::cli::setup) fn warn_of_open_servers(
     context: &mut Context<'_>,
     server: &Server,
     settings: &Settings,
 ) -> Result<(), String> {
-    for (name, lan) in [(NAME.to_owned(), settings.lan)].into_iter().chain(of_other_servers(server)?) {
+    // The service also reads /etc/consul.d, and `settings` does not have those files.
+    let running = ports::running(context, server)?;
+    let own = if running == Lan::default() { settings.lan } else { running };
+    for (name, lan) in [(NAME.to_owned(), own)].into_iter().chain(of_other_servers(server)?) {
         let parts = [
             ("announce_boards", lan.announce_boards.is_some()),
             ("lan_dns_port", lan.dns.is_some()),
@@ -88,7 +91,7 @@ pub(in crate::cli::setup) fn warn_of_open_servers(
             let (open, folder) = (open.join(" and "), server.home.cluster().join(&name));
             let then = if name == NAME { "repeat this command" } else { "restart its agent" };
             context.complain(&format!(
-                "\nWarning: {name} stays open: remove {open} from your own files in {} and in its /etc/lictor. Then {then}.",
+                "\nWarning: {name} stays open: remove {open} from your own files in {} and in its /etc/lictor and /etc/consul.d. Then {then}.",
                 folder.display()
             ));
         }
