@@ -72,6 +72,8 @@ impl Feature {
     pub const END_OF_LOSS: Self = Feature::since("the removal of a lost service", V0_5);
     /// The leader refuses a write of an agent that a later one has overtaken.
     pub const WRITE_ORDER: Self = Feature::since("the order of writes", V0_5);
+    /// A server keeps plots of readings, and reads `reading` in a request for a list.
+    pub const READINGS: Self = Feature::since("readings", V0_5);
 
     /// All of the following together.
     pub const NEWER_CONSUL: Self =

@@ -2,7 +2,7 @@
 //! token, a full disk or a lost quorum may prevent a write to the catalog.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     time::Duration,
 };
 
@@ -128,6 +128,8 @@ pub struct Health<'a> {
     pub(crate) nodes: Vec<Node<'a>>,
     /// By node.
     pub(crate) findings: BTreeMap<String, Vec<Finding>>,
+    /// The devices whose deadlines nobody tracks. Only the passing ones have a finding.
+    pub(crate) without_gateway: HashSet<&'a str>,
     /// The last checks of lost services, by node in lower case.
     pub(crate) lost: BTreeMap<String, Vec<CheckView<'a>>>,
     /// Whether ACLs have hidden something, so that the absence of problems means nothing.
@@ -142,7 +144,12 @@ impl<'a> Health<'a> {
     /// `is_partial`: the reader may not see all nodes and services.
     pub fn new(nodes: &'a [NodeView<'a>], findings: Vec<Finding>, is_partial: bool) -> Self {
         let mut health = Health { is_partial, ..Health::of_part(nodes, findings) };
-        health.unheard_devices().into_iter().for_each(|finding| health.add(finding));
+        health.without_gateway = health.devices_without_gateway();
+        for node in nodes {
+            if health.without_gateway.contains(node.name) && Gateway::of_passing_device(node).is_some() {
+                health.add(Finding::unheard(node.name));
+            }
+        }
         health
     }
 
@@ -152,6 +159,7 @@ impl<'a> Health<'a> {
         let mut health = Health {
             nodes: all,
             findings: BTreeMap::new(),
+            without_gateway: HashSet::new(),
             lost: BTreeMap::new(),
             is_partial: false,
             silences: Silences::default(),
@@ -225,17 +233,17 @@ impl<'a> Health<'a> {
         self.findings.values().flatten()
     }
 
-    /// Finds the passing devices whose deadlines nobody tracks, because no gateway works.
-    fn unheard_devices(&self) -> Vec<Finding> {
-        let devices = self.nodes.iter().filter_map(|node| Some((node.name, Gateway::of_passing_device(node)?)));
+    /// Finds the devices whose deadlines nobody tracks, because no gateway works.
+    fn devices_without_gateway(&self) -> HashSet<&'a str> {
+        let devices = self.nodes.iter().filter_map(|node| Some((node.name, Gateway::of_device(node)?)));
         let devices: Vec<_> = devices.collect();
         let gateway = |node: &Node<'_>| Gateway::of(node, self.of(node.name));
         if devices.is_empty() || self.nodes.iter().map(gateway).any(|it| it.works && it.has_service) {
-            return Vec::new();
+            return HashSet::new();
         }
         let works: HashMap<&str, bool> = self.nodes.iter().map(|node| (node.name, gateway(node).works)).collect();
         let unheard = devices.into_iter().filter(|(_, gateway)| !works.get(gateway).unwrap_or(&self.is_partial));
-        unheard.map(|(device, _)| Finding::unheard(device)).collect()
+        unheard.map(|(device, _)| device).collect()
     }
 }
 

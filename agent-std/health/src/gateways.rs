@@ -25,8 +25,13 @@ impl Gateway {
 
     /// Returns the name of the gateway that has registered `node`, if that is a device whose check passes.
     pub fn of_passing_device<'a>(node: &NodeView<'a>) -> Option<&'a str> {
-        let gateway = node.meta?.get(device::GATEWAY).filter(|_| NodeKind::of(node).is_device())?;
+        let gateway = Gateway::of_device(node)?;
         node.checks.iter().any(|check| check.id() == device::CHECK && check.status() == PASSING).then_some(gateway)
+    }
+
+    /// The same for a device with any status.
+    pub fn of_device<'a>(node: &NodeView<'a>) -> Option<&'a str> {
+        node.meta?.get(device::GATEWAY).filter(|_| NodeKind::of(node).is_device()).map(String::as_str)
     }
 }
 

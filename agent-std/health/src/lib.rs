@@ -32,6 +32,7 @@ mod places;
 mod problem_kinds;
 mod problems;
 mod progress;
+pub mod readings;
 pub mod registration;
 pub mod remote;
 pub mod removal;

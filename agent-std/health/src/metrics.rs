@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use agent_base::name_case::fold;
-use agent_embedded::report::{BOARD, CHECK, FIRMWARE};
+use agent_embedded::report::{BOARD, FIRMWARE};
 
 use crate::{
     Health, Item, ListingKind, ProblemKind, Severity,
-    device::{self, DeviceOutput},
     kinds::NodeKind,
+    readings::{BATTERY, Reading, SIGNAL},
     reported_value,
     restarts::Start,
 };
@@ -20,14 +20,16 @@ pub const LIST: &str = "metrics";
 const MAX_LABEL: usize = 128;
 
 /// Returns a value of a board or device, or `None` if it is unknown.
-type Reading = fn(&Item<'_>) -> Option<f64>;
+type Value = fn(&Item<'_>) -> Option<f64>;
 
 /// The name, type, help text and value of each metric that has a series per board or device.
-const READINGS: [(&str, &str, &str, Reading); 5] = [
+const OF_BOARDS: [(&str, &str, &str, Value); 5] = [
     ("lictor_board_up", "gauge", "1 while it answers or reports in time, else 0.", up),
     ("lictor_board_uptime_seconds", "gauge", "Time since its start, rounded down by the board.", uptime),
     ("lictor_board_restarts_total", "counter", "Its starts after the first one, as counted in its flash.", restarts),
-    ("lictor_board_wifi_signal_dbm", "gauge", "Strength of its Wi-Fi signal.", |item| number(current(item, "rssi")?)),
+    ("lictor_board_wifi_signal_dbm", "gauge", "Strength of its Wi-Fi signal.", |item| {
+        Some(reported(item, SIGNAL)?.value)
+    }),
     ("lictor_board_battery_percent", "gauge", "Charge of its battery.", battery),
 ];
 
@@ -56,11 +58,19 @@ pub fn of_leader(health: &Health<'_>) -> String {
             r#"lictor_board_info{{node="{node}",kind="{kind}",model="{model}",firmware="{firmware}"{site}}} 1"#
         );
     }
-    for (name, kind, help, read) in READINGS {
+    for (name, kind, help, read) in OF_BOARDS {
         header(&mut page, name, kind, help);
         for (item, value) in embedded.iter().filter_map(|(item, _)| Some((item, read(item)?))) {
             let site = site_label(item.node.map_or("", |node| node.site()));
             let _ = writeln!(page, r#"{name}{{node="{}"{site}}} {value}"#, escaped(item.name));
+        }
+    }
+    header(&mut page, "lictor_reading", "gauge", "A number in the output of a check of a board or device.");
+    for (item, _) in &embedded {
+        let (node, site) = (escaped(item.name), site_label(item.node.map_or("", |node| node.site())));
+        for Reading { check, name, value, .. } in item.readings().current {
+            let (check, name) = (escaped(check), escaped(name));
+            let _ = writeln!(page, r#"lictor_reading{{node="{node}",check="{check}",name="{name}"{site}}} {value}"#);
         }
     }
     page
@@ -113,34 +123,16 @@ fn problems(page: &mut String, health: &Health<'_>) {
 }
 
 fn up(item: &Item<'_>) -> Option<f64> {
-    let Some(check) = item.node?.checks.iter().find(|check| check.id() == device::CHECK) else {
-        return Some(f64::from(u8::from(!item.failed && !item.has_never_joined())));
-    };
-    if item.findings.iter().any(|finding| finding.kind == ProblemKind::Unheard) {
-        return None;
-    }
-    // A sleeping device may also report in time that it is critical. A broker says that a device is offline.
-    let is_offline = item.meta(device::BROKER).is_some() && Severity::parse(check.status()) == Severity::Critical;
-    match DeviceOutput::parse(check.output()) {
-        DeviceOutput::Report(_) | DeviceOutput::OnlyShared(_) => Some(f64::from(u8::from(!is_offline))),
-        DeviceOutput::Late(_) => Some(0.0),
-        DeviceOutput::Unheard(_) | DeviceOutput::Unknown(_) | DeviceOutput::BrokerLost(_) => None,
-    }
+    item.is_up().map(f64::from)
 }
 
-/// Returns a value of the last report, unless that may be out of date.
-fn current<'a>(item: &Item<'a>, name: &str) -> Option<&'a str> {
-    let is_current = up(item) == Some(1.0) && item.registration_problem().is_none();
-    let check = item.node?.checks.iter().find(|check| is_current && [CHECK, device::CHECK].contains(&check.id()))?;
-    reported_value(check.output(), name)
-}
-
-fn number(text: &str) -> Option<f64> {
-    text.parse().ok().filter(|number: &f64| number.is_finite())
+/// Returns a reading of the last report.
+fn reported<'a>(item: &Item<'a>, name: &str) -> Option<Reading<'a>> {
+    item.readings().current.into_iter().find(|reading| reading.is_reported(name))
 }
 
 fn uptime(item: &Item<'_>) -> Option<f64> {
-    let text = current(item, "uptime")?;
+    let text = reported_value(item.current_report()?, "uptime")?;
     let units = [('s', 1.0), ('m', 60.0), ('h', 3600.0), ('d', 86_400.0)];
     let seconds =
         |(unit, seconds): (char, f64)| Some(f64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * seconds);
@@ -154,7 +146,8 @@ fn restarts(item: &Item<'_>) -> Option<f64> {
 }
 
 fn battery(item: &Item<'_>) -> Option<f64> {
-    number(current(item, "battery")?.trim_end_matches('%')).filter(|percent| (0.0..=100.0).contains(percent))
+    let Reading { value, unit, .. } = reported(item, BATTERY)?;
+    (["", "%"].contains(&unit) && (0.0..=100.0).contains(&value)).then_some(value)
 }
 
 #[cfg(test)]
@@ -183,23 +176,33 @@ mod tests {
             board("a", "8 brown-out", "passing", "reset=brown-out uptime=3h rssi=-61"),
             board("dead", "1", "critical", "uptime=9d rssi=-70"),
             board("odd", "r7f", "passing", "uptime=soon rssi=NaN battery=3700"),
+            board("stuck", "r1", "passing", "TTL expired (last output before timeout follows): uptime=1d rssi=-50"),
+            door("cell", "passing", "battery=3.7V"),
             door("door", "passing", "battery=90 battery=83%"),
             door("late", "critical", "no report since 2027-01-15T08:00:00Z, promised within 60 s. Before: battery=7"),
             door("unheard", "warning", "unknown: its gateway was down"),
             node("machine", json!({}), &[], &[("serfHealth", "", "passing", "")]),
         ];
         let mut found = series(&nodes, false);
-        found.retain(|line| line.starts_with("board_") && !line.starts_with("board_info"));
+        found.retain(|line| {
+            (line.starts_with("board_") || line.starts_with("reading")) && !line.starts_with("board_info")
+        });
         let expected = r#"board_up{node="a"} 1
+            board_up{node="cell"} 1
             board_up{node="dead"} 0
             board_up{node="door"} 1
             board_up{node="late"} 0
             board_up{node="odd"} 1
+            board_up{node="stuck"} 1
             board_uptime_seconds{node="a"} 10800
             board_restarts_total{node="a"} 7
             board_restarts_total{node="dead"} 0
             board_wifi_signal_dbm{node="a"} -61
-            board_battery_percent{node="door"} 83"#;
+            board_battery_percent{node="door"} 83
+            reading{node="a",check="board",name="rssi"} -61
+            reading{node="cell",check="device",name="battery"} 3.7
+            reading{node="door",check="device",name="battery"} 83
+            reading{node="odd",check="board",name="battery"} 3700"#;
         assert_eq!(found, expected.lines().map(str::trim).collect::<Vec<_>>());
     }
 
@@ -226,6 +229,14 @@ mod tests {
             r#"board_up{node="a",site="acme"} 0"#,
         ];
         assert_eq!(series(&[node("a", meta, &[], &[("serfHealth", "", "critical", "")])], true), expected);
+    }
+
+    #[test]
+    fn a_reading_has_its_check_and_site_as_labels() {
+        let board =
+            node("a", json!({"board": "pico-w", "site": "Acme"}), &[], &[("x\"} 1\n", "", "passing", "21.5 °C")]);
+        let expected = r#"reading{node="a",check="x\"} 1\n",name="value",site="acme"} 21.5"#;
+        assert_eq!(series(&[board], true).last().unwrap(), expected);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Lists of nodes and services: searched, sorted, and one page at a time.
 
 use std::{
+    borrow::Cow,
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, HashSet},
 };
@@ -21,12 +22,12 @@ use super::{
     kinds::{Kinds, NodeKind},
     places,
     progress::{Progress, rollouts},
+    readings::{Reading, SIGNAL, known_names, sort_by_value},
     registration::UNREGISTERED,
     remote::RemoteRecord,
     restarts::{Start, with_reason},
     search::{Field, Search, Searched},
 };
-use crate::reported;
 
 /// Number of rows in a page: the default and the maximum.
 pub const ROWS: u64 = 100;
@@ -64,6 +65,8 @@ enum Order {
     Size,
     /// The weakest Wi-Fi signal comes first.
     Signal,
+    /// The lowest value comes first, and a missing one last in both directions.
+    Reading,
     /// The lowest availability comes first, and an unknown one last in both directions.
     Availability,
     /// What is called like the first word of the search comes first.
@@ -91,6 +94,8 @@ pub struct ListingQuery<'a> {
     search: Search,
     /// If this is empty, rows of any site are shown.
     site: &'a str,
+    /// The reading that each row has, if this is not empty.
+    reading: &'a str,
     /// If this is empty, rows of any status are shown.
     statuses: Vec<Severity>,
     order: Order,
@@ -111,9 +116,15 @@ impl<'a> ListingQuery<'a> {
             "" | "Status" => Order::Status,
             "Size" => Order::Size,
             "Signal" => Order::Signal,
+            "Reading" if !asked.reading.is_empty() => Order::Reading,
+            "Reading" => return Err("Invalid sort: Reading needs the parameter reading".to_owned()),
             "Availability" if asked.days > 0 => Order::Availability,
             "Availability" => return Err("Invalid sort: Availability needs the parameter days".to_owned()),
-            _ => return Err("Invalid sort: only Name, Status, Size, Signal and Availability are known".to_owned()),
+            _ => {
+                return Err(
+                    "Invalid sort: only Name, Status, Size, Signal, Reading and Availability are known".to_owned()
+                );
+            }
         };
         if asked.days > 0 && !Availability::DAYS.contains(&asked.days) {
             return Err("Invalid days: only 1, 7 and 30 are known".to_owned());
@@ -128,6 +139,7 @@ impl<'a> ListingQuery<'a> {
             days: asked.days,
             search: Search::parse(&asked.search)?,
             site: &asked.site,
+            reading: &asked.reading,
             statuses,
             order,
             descending: direction == "desc",
@@ -170,13 +182,26 @@ pub struct Item<'a> {
     maintained: usize,
     /// Whether it is a node that the others do not reach.
     pub failed: bool,
+    /// Whether it is a device whose reports no gateway receives.
+    pub(crate) lacks_gateway: bool,
 }
 
 impl<'a> Item<'a> {
     fn new(name: &'a str, node: Option<&'a Node<'a>>) -> Self {
         let failed = node.is_some_and(|node| node.has_failed);
         let (instances, counts) = (Vec::new(), Counts::default());
-        Item { name, instances, node, counts, healthy: 0, unknown: 0, findings: &[], maintained: 0, failed }
+        Item {
+            name,
+            instances,
+            node,
+            counts,
+            healthy: 0,
+            unknown: 0,
+            findings: &[],
+            maintained: 0,
+            failed,
+            lacks_gateway: false,
+        }
     }
 
     /// Returns the status as users see it. A service is only critical if none of its instances is healthy.
@@ -337,6 +362,7 @@ fn items<'a>(kind: ListingKind, health: &'a Health<'a>) -> Vec<Item<'a>> {
         let items = nodes.iter().filter(is_listed).map(|node| {
             let mut item = Item { findings: health.of(node.name), ..Item::new(node.name, Some(node)) };
             item.counts = node.count(&node.checks);
+            item.lacks_gateway = health.without_gateway.contains(node.name);
             item.maintained = node.maintenance.is_some().into();
             item.instances = node.services.iter().map(|service| (node, *service)).collect();
             item
@@ -421,6 +447,9 @@ struct Row<'a> {
     availability: Option<Availability>,
     #[serde(skip_serializing_if = "Option::is_none")]
     timeline: Option<String>,
+    /// The reading that the request names, if it is current.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reading: Option<Reading<'a>>,
     #[serde(flatten)]
     more: More<'a>,
     #[serde(skip)]
@@ -493,6 +522,9 @@ pub struct Page<'a> {
     /// Number of boards by the values of the fields in `GROUPS`.
     #[serde(skip_serializing_if = "Option::is_none")]
     groups: Option<[BTreeMap<String, usize>; 3]>,
+    /// The names of the readings of the boards or devices that match the search.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    readings: Vec<Cow<'a, str>>,
     /// The kinds of the nodes that match the search.
     #[serde(skip_serializing_if = "Kinds::is_empty")]
     kinds: Kinds<'a>,
@@ -532,6 +564,8 @@ impl<'a> Page<'a> {
                 numbers
             })
         });
+        let has_readings = matches!(kind, ListingKind::Boards | ListingKind::Devices);
+        let readings = if has_readings { known_names(items.iter().map(Item::readings)) } else { Vec::new() };
         if !wish.statuses.is_empty() {
             items.retain(|item| wish.statuses.contains(&item.status()));
         }
@@ -540,23 +574,23 @@ impl<'a> Page<'a> {
             // Ascending means the worst first, as in Consul's pages.
             Order::Status => items.sort_by_key(Item::rank),
             Order::Fit => items.sort_by_key(|item| (wish.search.distance(item.name), item.rank())),
-            Order::Signal => items.sort_by_cached_key(|item| {
-                let rssi =
-                    reported(item.node.map_or("", |node| report(node))).filter(|(name, _)| *name == "rssi").last();
-                rssi.filter(|_| !item.failed).and_then(|(_, dbm)| dbm.parse().ok()).unwrap_or(i32::MAX)
-            }),
+            Order::Signal | Order::Reading => {
+                let name = if wish.order == Order::Signal { SIGNAL } else { wish.reading };
+                let sign = if wish.descending { -1.0 } else { 1.0 };
+                sort_by_value(&mut items, |item| Some(sign * item.readings().find(name)?.value));
+            }
             Order::Availability => items.sort_by_cached_key(|item| {
                 let share = past.and_then(|past| past.availability(item.name)?.share());
                 (share.is_some() == wish.descending, share)
             }),
             Order::Size => items.sort_by_key(|item| item.instances.len()),
         }
-        if wish.descending {
+        if wish.descending && !matches!(wish.order, Order::Signal | Order::Reading) {
             items.reverse();
         }
         let matched = items.len();
         let rows = items.into_iter().skip(wish.offset).take(wish.limit).inspect(|item| kinds.name(item));
-        let rows: Vec<_> = rows.map(|item| item.into_row(kind, wish.leader, past)).collect();
+        let rows: Vec<_> = rows.map(|item| item.into_row(wish, past)).collect();
         let names: HashSet<_> = rows.iter().map(|row| fold(row.name)).collect();
         let row_sites: HashSet<_> = rows.iter().map(|row| fold(row.site)).collect();
         let is_shown = |it: &&Silence| match it.site() {
@@ -574,6 +608,7 @@ impl<'a> Page<'a> {
             sites: sites.into_iter().take(SITES).collect(),
             hidden: health.is_partial,
             groups,
+            readings,
             kinds,
             rollouts,
             silences,
@@ -601,7 +636,8 @@ impl<'a> Page<'a> {
 }
 
 impl<'a> Item<'a> {
-    fn into_row(self, kind: ListingKind, leader: &str, past: Option<&dyn Past>) -> Row<'a> {
+    fn into_row(self, wish: &ListingQuery<'_>, past: Option<&dyn Past>) -> Row<'a> {
+        let ListingQuery { kind, leader, reading, .. } = *wish;
         let status = self.status();
         let causes = |check: &CheckView<'_>| status != Severity::Maintenance || is_maintenance(check.id());
         let worst: Vec<_> = self.checks(status).filter(causes).take(DATED).collect();
@@ -668,6 +704,7 @@ impl<'a> Item<'a> {
             room: places::room(self.node.and_then(|node| node.meta)),
             availability: past.and_then(|past| past.availability(self.name)),
             timeline: past.and_then(|past| past.timeline(self.name)),
+            reading: if reading.is_empty() { None } else { self.readings().find(reading) },
             more,
             worst,
         }

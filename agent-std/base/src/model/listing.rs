@@ -25,7 +25,11 @@ pub struct ListingRequest {
     /// The number of days that the availability and the timeline of each row cover: 1, 7 or 30. With 0, rows have neither.
     #[serde(skip_serializing_if = "is_zero")]
     pub days: u64,
-    /// `Name`, `Status`, `Size`, `Signal` or `Availability`. A suffix `:desc` reverses the order. Empty means by status, or, with a search, first
+    /// The name of a reading that each row is to have. Servers without
+    /// [`Feature::READINGS`](crate::feature::Feature::READINGS) ignore it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub reading: String,
+    /// `Name`, `Status`, `Size`, `Signal`, `Reading` or `Availability`. A suffix `:desc` reverses the order. Empty means by status, or, with a search, first
     /// what is called like its first word.
     #[serde(skip_serializing_if = "is_zero")]
     pub sort: String,
@@ -53,7 +57,7 @@ pub struct ListingRequest {
     pub options: QueryOptions,
 }
 
-/// The reply of `Internal.Listing`.
+/// The reply of `Internal.Listing` and `Internal.Plots`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ListingReply {
