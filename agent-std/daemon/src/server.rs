@@ -298,6 +298,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     // Also without the channel: the catalog may have remote boards from other servers, or from a snapshot.
     tasks.spawn(agent_server::remote::run(server.clone()));
     tasks.spawn(agent_server::watched::run(server.clone(), Arc::new(crate::own_address::is_offline(&config))));
+    tasks.spawn(agent_server::plots::run(server.clone()));
     let disk = raft.clone();
     let data_dir = config.data_dir.clone();
     tasks.spawn(agent_monitor::history::run(server.clone(), data_dir, move || disk.is_disk_full()));

@@ -12,6 +12,7 @@ mod findings;
 pub mod leader;
 pub mod listener;
 pub mod ordered_restarts;
+pub mod plots;
 pub mod primary_tokens;
 mod recorded;
 pub mod remote;

@@ -21,6 +21,7 @@ use agent_base::{
     sync::{lock, write_lock},
 };
 use agent_config::{Mesh, secret::Secret};
+use agent_health::readings::plots::Plots;
 use agent_rpc::{
     Caller, CatalogPart, Pool, Reply, Router, RpcError, UnencodedArgs,
     args::Args,
@@ -166,6 +167,8 @@ pub(super) struct Shared {
     pub clock_error: Mutex<Option<i64>>,
     /// The boards that lag behind their wanted release.
     pub lagging: Mutex<crate::findings::Lagging>,
+    /// A day of the readings of boards and devices.
+    pub plots: Mutex<Plots>,
     /// The services to which agents have subscribed.
     pub followed: FollowedServices,
     /// The certificates that this server has signed.
@@ -196,6 +199,7 @@ impl Server {
                 recorded: Mutex::default(),
                 clock_error: Mutex::default(),
                 lagging: Mutex::default(),
+                plots: Mutex::default(),
                 followed: FollowedServices::default(),
                 signing: Signing::default(),
             }),

@@ -23,6 +23,7 @@ mod listing;
 mod losses;
 mod operator;
 pub(crate) mod permissions;
+mod plots;
 mod query;
 mod query_template;
 mod service_names;
@@ -135,6 +136,7 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Internal.History" => Box::pin(history::read(call)),
         "Internal.Silences" => Box::pin(silences::list(call)),
         "Internal.Listing" => Box::pin(listing::page(call)),
+        "Internal.Plots" => Box::pin(plots::of_node(call)),
         "Internal.EventFire" => Box::pin(internal::event_fire(call)),
         "Internal.KeyringOperation" => Box::pin(keyring::operation(call)),
         "PreparedQuery.Apply" => Box::pin(query::apply(call)),

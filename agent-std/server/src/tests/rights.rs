@@ -118,8 +118,8 @@ const REFUSED: &[&str] = &[
     "PreparedQuery.Explain",
     "Session.Apply",
 ];
-/// Methods that need other arguments. The tests below call them, or those of the mesh, the history, remote boards and
-/// watched hosts.
+/// Methods that need other arguments. The tests below call them, or those of the mesh, the history, plots, remote boards
+/// and watched hosts.
 const OTHERS: &[&str] = &[
     "Board.Heartbeats",
     "Board.Poll",
@@ -135,6 +135,7 @@ const OTHERS: &[&str] = &[
     "Intention.List",
     "Intention.Match",
     "Internal.History",
+    "Internal.Plots",
     "Internal.Silences",
     "KVS.Apply",
     "KVS.Get",

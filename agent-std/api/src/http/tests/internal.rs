@@ -376,6 +376,14 @@ async fn findings_come_from_the_server_unless_it_is_older() {
 }
 
 #[tokio::test]
+async fn servers_without_plots_are_named_as_the_reason() {
+    let bench = Bench::start().await;
+    bench.cluster.answer("Internal.Plots", Err(RpcError::endpoint("rpc: can't find method Internal.Plots")));
+    assert_eq!(bench.get("/v1/internal/ui/list/plots?node=n1").await.status, 501);
+    assert_eq!(bench.get("/v1/internal/ui/list/plots").await.status, 400);
+}
+
+#[tokio::test]
 async fn users_share_the_list_of_all_nodes() {
     let bench = bench().await;
     bench.cluster.answer("Internal.CheckTransitions", Ok(changes()));

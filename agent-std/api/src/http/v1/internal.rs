@@ -8,6 +8,7 @@ mod keys;
 mod mesh;
 mod node_list_cache;
 mod own_view;
+mod plots;
 mod servers;
 mod summary;
 
@@ -178,6 +179,7 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
         "keys" => return keys::keys(api, ask).await,
         "leader" => return servers::leader(api, ask).await,
         "mesh" => return mesh::state(api, ask).await,
+        "plots" => return plots::of_node(api, ask).await,
         "servers" => return servers::list(api, ask).await,
         _ => {}
     }
@@ -194,6 +196,7 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
         status: given("status"),
         site: given("site"),
         days: number(ask, "days", 0)?,
+        reading: given("reading"),
         sort: given("sort"),
         offset: number(ask, "offset", 0)?,
         limit: number(ask, "limit", ROWS)?.max(1),
@@ -285,6 +288,10 @@ async fn made(
     request: &ListingRequest,
 ) -> std::result::Result<Option<ListingReply>, HttpError> {
     if ask.params.has("filter") || ask.params.has("node-meta") {
+        return Ok(None);
+    }
+    // An older server would refuse to sort by it.
+    if !request.reading.is_empty() && api.require_feature(ask, Feature::READINGS).await.is_err() {
         return Ok(None);
     }
     // The page of a server without this feature would hide problems, or have the rows of all sites.
