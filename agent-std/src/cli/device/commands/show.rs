@@ -39,8 +39,8 @@ pub(crate) const SPEC: Spec = Spec {
     path: "device show",
     synopsis: "Shows the health and the settings of a board",
     usage: "[options] NAME | IMAGE",
-    about: "Shows the board NAME: its model, address and health, the settings that it has confirmed and those that are \
-            pending, its site and rules, and the state of its token. Secrets are never shown.\n\n\
+    about: "Shows the board NAME: its model, address, health and readings, the settings that it has confirmed and \
+            those that are pending, its site and rules, and the state of its token. Secrets are never shown.\n\n\
             IMAGE is a file with settings or credentials, or a page that was read out of a board's flash. \"-\" is standard \
             input.\n\n\
             $ {cmd} device show oven\n\
@@ -62,12 +62,16 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let has_record = store.as_ref().is_ok_and(|store| store.path(&argument).exists());
     let is_image =
         argument == "-" || Path::new(&argument).is_file() || !has_record && argument.contains(['.', '/', '\\']);
+    let mut readings = String::new();
     let shown = if is_image {
         of_image(context, &argument)?
     } else {
         let store = store?;
         match Access::required(context, matches).and_then(|access| of_board(context, &access, &argument)) {
-            Ok(shown) => shown,
+            Ok((shown, paragraph)) => {
+                readings = paragraph;
+                shown
+            }
             Err(error @ Error::NoRecord(_)) => return Err(error.into()),
             Err(error) if has_record => {
                 let record = store.read(&argument)?;
@@ -82,14 +86,20 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if wants_json {
         return flags::print_json(context, &shown);
     }
-    let fields =
-        shown.as_object().into_iter().flatten().filter(|(name, _)| !["rules", "pending"].contains(&name.as_str()));
+    let fields = shown
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(name, _)| !["rules", "pending", "readings"].contains(&name.as_str()));
     let mut rows: Vec<Vec<String>> = fields.map(|(name, value)| row([name, &plain(value)])).collect();
     if !is_image {
         rows.retain(|cells| !cells[1].is_empty());
         rows.sort_by_key(|cells| FIRST.iter().position(|name| *name == cells[0]).unwrap_or(FIRST.len()));
     }
     context.say(&columns(&rows));
+    if !readings.is_empty() {
+        context.say(&format!("\n{readings}"));
+    }
     if let Some(pending) = shown.get("pending") {
         let changed = pending["settings"].as_object().into_iter().flatten();
         let rows: Vec<Vec<String>> = changed.map(|(name, value)| row([&format!("  {name}"), &plain(value)])).collect();
@@ -101,8 +111,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     Ok(())
 }
 
-/// Returns the record of a board, with what the cluster says about it.
-fn of_board(context: &mut Context<'_>, access: &Access, name: &str) -> Result<Value, Error> {
+/// Returns the record of a board, with what the cluster says about it, and the paragraph with its readings.
+fn of_board(context: &mut Context<'_>, access: &Access, name: &str) -> Result<(Value, String), Error> {
     let mut registry = Registry::read(access)?;
     let board = registry.board(name)?;
     let record = &board.record;
@@ -111,12 +121,15 @@ fn of_board(context: &mut Context<'_>, access: &Access, name: &str) -> Result<Va
     }
     let mut shown = of_record(record, state_of(&board));
     let snapshot = Snapshot::read(context, &access.client, None).map_err(Error::request("reading", "the catalog"))?;
+    let mut readings = String::new();
     match list::entry(&snapshot, name) {
         Some(entry) => {
             shown["health"] = json!(entry.health);
             shown["address"] = json!(entry.address);
             shown["release"] = json!(entry.release);
             shown["wifi_in_use"] = json!(entry.wifi);
+            shown["readings"] = entry.readings.json;
+            readings = entry.readings.text;
             if !entry.model.is_empty() {
                 shown["model"] = json!(entry.model);
             }
@@ -135,7 +148,7 @@ fn of_board(context: &mut Context<'_>, access: &Access, name: &str) -> Result<Va
         shown["reported_keys"] = reported.iter().map(|id| format!("{id}…")).collect();
     }
     shown["known_servers"] = json!(access.directory.as_deref().map(|directory| record.known_seeds(directory)));
-    Ok(shown)
+    Ok((shown, readings))
 }
 
 /// Returns what a board has not confirmed. `None`: there is nothing.

@@ -11,6 +11,7 @@ use agent_core::agent::WIFI_KEY;
 use agent_devices as sleeping;
 use agent_health::{
     Awaited, Findings, Health, Item, ListingKind, NodeKind, ProblemKind,
+    readings::{SIGNAL, known_names, sort_by_value},
     remote::RemoteRecord,
     restarts::with_reason,
     updates::{self, WantedReleases},
@@ -23,7 +24,10 @@ use agent_embedded::{
     update::{RELEASE, UPDATE},
 };
 
-use super::unusable;
+use super::{
+    readings::{ListedReading, ShownReadings},
+    unusable,
+};
 use crate::cli::{
     CommandKind, Spec,
     client::Client,
@@ -49,7 +53,8 @@ pub(crate) const SPEC: Spec = Spec {
             one. MQTT devices are listed with their broker. Announcements on a broker that cannot be used come last, \
             each with the reason.\n\n\
             $ {cmd} device list\n\
-            $ {cmd} device list -sort=signal",
+            $ {cmd} device list -sort=signal\n\
+            $ {cmd} device list -sort=heap",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).args([
@@ -58,7 +63,7 @@ pub(crate) const SPEC: Spec = Spec {
                     "wide",
                     "Show all columns. On a terminal, the default is those that fit into 100 characters.",
                 ),
-                flags::text("sort", "order", "name (the default), or signal: the weakest Wi-Fi signal first."),
+                flags::text("sort", "order", "name (the default), signal, or the name of a reading, which adds its column. The lowest value comes first."),
                 flags::text("site", "name", "List only the boards and devices of this site."),
                 flags::switch("unusable", "List only the announcements on MQTT brokers that cannot be used."),
             ])
@@ -109,7 +114,7 @@ const EXPENDABLE: [&str; 17] = [
 ];
 
 /// A row of the table.
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Device {
     node: String,
@@ -142,6 +147,9 @@ struct Device {
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
     report: BTreeMap<String, String>,
+    /// The reading by which the list is sorted, if it is current.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reading: Option<ListedReading>,
     /// The number of its release, if it can be updated over the network: 0 if the firmware was written by cable.
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<String>,
@@ -165,11 +173,11 @@ struct Device {
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let wants_json = flags::wants_json(matches)?;
-    let by_signal = match flags::value(matches, "sort") {
+    let reading = match flags::value(matches, "sort") {
         Some(_) if flags::is_on(matches, "unusable") => return Err(Failure::Usage("-unusable has no -sort.".into())),
-        None | Some("name") => false,
-        Some("signal" | "rssi") => true,
-        Some(other) => return Err(Failure::Usage(format!("Invalid -sort {other:?}: use name or signal."))),
+        None | Some("name") => None,
+        Some("signal") => Some(SIGNAL),
+        name => name,
     };
     let site = flags::site(matches)?;
     if site.is_some() && flags::is_on(matches, "unusable") {
@@ -205,8 +213,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             client.get("/v1/health/transitions", &[("check", ALIVE), ("stale", "")]).unwrap_or_default();
         date(&mut devices, &changes);
     }
-    if by_signal {
-        sort_by_signal(&mut devices);
+    if let Some(name) = reading {
+        snapshot.with(|health| sort_by_reading(&mut devices, health, name)).map_err(Failure::Usage)?;
     }
     if wants_json {
         context.say(&serde_json::to_string_pretty(&devices).map_err(|error| error.to_string())?);
@@ -216,9 +224,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.complain("No boards or devices have registered.");
     } else {
         let is_narrow = context.terminal.is_screen && !flags::is_on(matches, "wide");
-        let expendable = EXPENDABLE.into_iter().filter(|header| !by_signal || *header != "RSSI");
+        let expendable = EXPENDABLE.into_iter().filter(|header| reading != Some(SIGNAL) || *header != "RSSI");
         let expendable = if is_narrow { expendable.collect() } else { Vec::new() };
-        context.say(&tables(&devices, &expendable));
+        // The signal has a column anyway.
+        context.say(&tables(&devices, &expendable, reading.filter(|name| *name != SIGNAL)));
     }
     if site.is_none() {
         unusable::append(context, &client, &snapshot, wants_json);
@@ -237,6 +246,7 @@ pub(crate) struct Entry {
     pub health: String,
     pub release: Option<String>,
     pub wifi: Option<String>,
+    pub readings: ShownReadings,
 }
 
 /// Returns the entry of a board. `None`: the catalog lacks it.
@@ -244,12 +254,17 @@ pub(crate) fn entry(snapshot: &Snapshot, name: &str) -> Option<Entry> {
     let device = snapshot.with(devices).into_iter().find(|device| same(&device.node, name))?;
     let status = status_in_words(&device.status).to_owned();
     let health = if device.causes.is_empty() { status } else { format!("{status}: {}", device.causes.join("; ")) };
+    let readings = snapshot.with(|health| {
+        let item = health.items(ListingKind::Nodes).into_iter().find(|item| item.name == device.node);
+        item.map(|item| item.readings()).unwrap_or_default().into()
+    });
     Some(Entry {
         model: device.board,
         address: device.address,
         health: one_line(&health),
         release: device.release,
         wifi: device.wifi,
+        readings,
     })
 }
 
@@ -270,9 +285,24 @@ fn add_versions(devices: &mut [Device], members: &[Member]) {
     }
 }
 
-/// Puts the weakest signal first, and those without one last.
-fn sort_by_signal(devices: &mut [Device]) {
-    devices.sort_by_key(|device| device.report.get("rssi").and_then(|dbm| dbm.parse().ok()).unwrap_or(i32::MAX));
+/// Adds the reading `name` to the devices. Puts the lowest value first, and those without one last.
+///
+/// # Errors
+/// None of them has such a reading. The signal is always valid.
+fn sort_by_reading(devices: &mut Vec<Device>, health: &Health<'_>, name: &str) -> Result<(), String> {
+    let items = health.items(ListingKind::Nodes);
+    let items: BTreeMap<&str, &Item<'_>> = items.iter().map(|item| (item.name, item)).collect();
+    let readings = |device: &Device| items.get(&*device.node).map(|item| item.readings()).unwrap_or_default();
+    for device in devices.iter_mut() {
+        device.reading = readings(device).find(name).map(Into::into);
+    }
+    if name != SIGNAL && devices.iter().all(|device| device.reading.is_none()) {
+        let known = one_line(&known_names(devices.iter().map(readings)).join(", "));
+        let known = if known.is_empty() { "none" } else { &known };
+        return Err(format!("Invalid -sort {name:?}: use name, signal or a reading. Current readings: {known}."));
+    }
+    sort_by_value(devices, |device| Some(device.reading.as_ref()?.value));
+    Ok(())
 }
 
 /// Adds since when boards are missing. The newest change of a node comes first.
@@ -349,6 +379,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
         missing_since_local: None,
         problem: item.registration_problem().map(str::to_owned),
         report: report.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        reading: None,
         release: meta(RELEASE),
         update: meta(UPDATE),
         wifi: meta(WIFI_KEY),
@@ -358,14 +389,19 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
     })
 }
 
-/// Returns a table of the boards, and one of the devices that sleep. The causes of problems follow each.
-fn tables(devices: &[Device], expendable: &[&str]) -> String {
+/// Returns a table of the boards, and one of the devices that sleep. The causes of problems follow each. `reading` is the
+/// header of a column with the devices' readings.
+fn tables(devices: &[Device], expendable: &[&str], reading: Option<&str>) -> String {
     let (asleep, boards): (Vec<&Device>, Vec<&Device>) = devices.iter().partition(|device| device.gateway.is_some());
     let mut parts = Vec::new();
     for (devices, table) in [(boards, table as fn(&[&Device]) -> Rows), (asleep, table_of_sleeping)] {
         let causes = devices.iter().flat_map(|one| one.causes.iter().map(|cause| (one.node.as_str(), cause.as_str())));
         let causes = trouble_lines(causes);
         let mut rows = with_sites(table(&devices), &devices);
+        if let Some(header) = reading {
+            let values = devices.iter().map(|device| device.reading.as_ref().map_or("-", |reading| &reading.text));
+            rows.iter_mut().zip([header].into_iter().chain(values)).for_each(|(cells, text)| cells.extend(row([text])));
+        }
         narrow(&mut rows, WIDTH, expendable);
         parts.extend((!devices.is_empty()).then(|| columns(&rows)));
         parts.extend((!causes.is_empty()).then(|| causes.join("\n")));
@@ -482,7 +518,7 @@ mod tests {
     use super::*;
 
     fn tables(devices: &[Device]) -> String {
-        super::tables(devices, &[])
+        super::tables(devices, &[], None)
     }
 
     #[test]
@@ -491,18 +527,22 @@ mod tests {
             let meta = json!({"board": "w5500-evb-pico", "release": "16", "update": "17 loading", "site": "acme"});
             let devices =
                 listed(json!([{"Node": name, "Address": "192.168.178.123", "Meta": meta}]), json!([]), Vec::new());
-            let shown = super::tables(&devices, &EXPENDABLE);
+            let shown = super::tables(&devices, &EXPENDABLE, None);
             assert!(shown.lines().all(|line| line.len() <= WIDTH), "{shown}");
             assert!([&name, "passing", "17 downloading", "acme"].iter().all(|cell| shown.contains(cell)), "{shown}");
         }
     }
 
     fn listed(nodes: Value, checks: Value, findings: Vec<Finding>) -> Vec<Device> {
+        snapshot(nodes, checks, findings).with(devices)
+    }
+
+    fn snapshot(nodes: Value, checks: Value, findings: Vec<Finding>) -> Snapshot {
         let mut nodes: Vec<NodeInfo> = serde_json::from_value(nodes).unwrap();
         for check in serde_json::from_value::<Vec<HealthCheck>>(checks).unwrap() {
             nodes.iter_mut().find(|node| node.node == check.node).unwrap().checks.get_or_insert_default().push(check);
         }
-        Snapshot::new(nodes, Findings { findings, ..Findings::default() }).with(devices)
+        Snapshot::new(nodes, Findings { findings, ..Findings::default() })
     }
 
     #[test]
@@ -557,13 +597,21 @@ mod tests {
     }
 
     #[test]
-    fn the_weakest_signal_comes_first() {
-        let reports = [("a", "uptime=1d"), ("b", "rssi=-9"), ("c", "rssi=-100"), ("d", "rssi=-61")];
+    fn the_lowest_reading_comes_first() {
+        let reports = [("a", "heap=900"), ("b", "rssi=-9"), ("c", "rssi=-100 heap=41000"), ("d", "rssi=-61")];
         let nodes = reports.map(|(node, _)| json!({"Node": node, "Meta": {"board": "pico-w"}}));
         let checks = reports.map(|(node, output)| json!({"Node": node, "CheckID": "board", "Output": output}));
-        let mut devices = listed(json!(nodes), json!(checks), Vec::new());
-        sort_by_signal(&mut devices);
-        assert_eq!(devices.iter().map(|device| device.node.as_str()).collect::<String>(), "cdba");
+        let snapshot = snapshot(json!(nodes), json!(checks), Vec::new());
+        let sorted = |name| {
+            let mut devices = snapshot.with(devices);
+            snapshot.with(|health| sort_by_reading(&mut devices, health, name)).map(|()| devices)
+        };
+        let names = |name| sorted(name).unwrap().iter().map(|device| device.node.as_str()).collect::<String>();
+        assert_eq!([names(SIGNAL), names("heap")], ["cdba", "acbd"]);
+        let shown = super::tables(&sorted("heap").unwrap(), &[], Some("heap"));
+        let column: Vec<_> = shown.lines().filter_map(|line| line.rsplit("  ").next()).map(str::trim).collect();
+        assert_eq!(column, ["heap", "900 B", "41000 B", "-", "-"]);
+        assert!(sorted("heat").unwrap_err().ends_with("Current readings: heap, rssi."));
     }
 
     #[test]

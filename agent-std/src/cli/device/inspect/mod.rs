@@ -5,4 +5,5 @@ pub(crate) mod control;
 pub(crate) mod defmt;
 pub(crate) mod list;
 pub(crate) mod logs;
+pub(crate) mod readings;
 pub(crate) mod unusable;
