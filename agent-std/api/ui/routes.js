@@ -23,6 +23,7 @@ const LATER = {
   history: () => import('./later/history.js'),
   intentions: () => import('./later/intentions.js'),
   key: () => import('./later/key.js'),
+  plots: () => import('./later/plots.js'),
   queries: () => import('./later/queries.js'),
   search: () => import('./later/search.js'),
   sessions: () => import('./later/sessions.js'),

@@ -2,6 +2,8 @@
 // heads of a table, stay in the modules that show them. `later/actions.js` has the texts of the actions that are loaded late.
 
 const number_ = new Intl.NumberFormat('en');
+/** Plots have the precision of a 32-bit float. */
+const digits = new Intl.NumberFormat('en', { maximumSignificantDigits: 7, roundingPriority: 'morePrecision', maximumFractionDigits: 0 });
 const clock = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
 const day = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' });
 const DAY = 86_400_000;
@@ -16,6 +18,9 @@ export function visible(text) {
 
 /** @param {number} value */
 export const number = (value) => number_.format(value);
+
+/** The value of a reading. @param {number} value @param {string} [unit] */
+export const quantity = (value, unit) => `${digits.format(value)}${unit ? ` ${unit}` : ''}`;
 
 /** A number with its noun in singular or plural. @param {number} count @param {string} noun */
 export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? '' : 's'}`;
@@ -243,6 +248,7 @@ export const say = {
   keepsRestarting: 'keeps restarting',
   logs: 'Only the ELF file of its firmware can decode a board’s log. This prints its latest lines, also those before its last restart:',
   watched: (/** @type {string} */ agent, /** @type {string} */ interval) => `${agent ? `The agent ${agent} checks` : 'The servers check'} this every ${interval.replace(/m0s$/, 'min').replace(/\d(?=[a-z])/, '$& ')}:`,
+  noReading: 'Reading…',
   oldValues: 'The values below are the last known ones.',
   byCable: 'flashed by cable',
   missed: (/** @type {string} */ time) => `no report since ${time}`,

@@ -39,6 +39,7 @@ const FILES: &[(&str, &[u8])] = files![
     "later/history.js",
     "later/intentions.js",
     "later/key.js",
+    "later/plots.js",
     "later/queries.js",
     "later/search.js",
     "later/sessions.js",
@@ -216,7 +217,7 @@ mod tests {
             FILES.iter().filter(|(name, _)| test(name)).map(|(_, file)| file.len()).sum::<usize>() + INDEX.len()
         };
         let (all, first) = (size(|_| true), size(is_first));
-        assert!(all <= 90 << 10, "{all} bytes");
+        assert!(all <= 96 << 10, "{all} bytes");
         assert!(first <= 60 << 10, "{first} bytes for the first page");
         // Add the page itself, and its requests to the API.
         let first = FILES.iter().filter(|(name, _)| is_first(name)).count();

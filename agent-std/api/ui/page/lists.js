@@ -3,9 +3,9 @@
 import { agent, chosen as stored, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
 import { KINDS, census, icon, kindOf, named, rollouts } from '../kinds.js';
-import { ROWS, STATUSES, announce, health, historyNote, nodeStatus, none, short, since, status, table, tags, tally, troubles } from '../parts.js';
+import { ROWS, STATUSES, announce, health, historyNote, labelled, nodeStatus, none, short, since, status, table, tags, tally, troubles } from '../parts.js';
 import { empty, partial, unseen } from '../states.js';
-import { counted, number, say, titles } from '../text.js';
+import { counted, number, quantity, say, titles } from '../text.js';
 import { trend } from './history.js';
 import { silenceMark } from './silences.js';
 
@@ -50,6 +50,15 @@ export function siteMenu(view, known = []) {
   return all.length > 0 && menu(view, 'site', 'Site', site, [['', say.allSites], ...all.map((name) => [name, name])]);
 }
 
+/** The menu of the reading by which a list is sorted, if there are any. @param {import('../main.js').View} view @param {string} chosen @param {string[]} [known] */
+function readingMenu(view, chosen, known = []) {
+  const all = !chosen || known.includes(chosen) ? known : [chosen, ...known];
+  return all.length > 0 && menu(view, 'reading', 'Reading', chosen, [['', say.noReading], ...all.map((name) => [name, name])], { sort: '' });
+}
+
+/** @param {string} name @param {{Value: number, Unit: string}} [found] */
+const readingCell = (name, found) => labelled(name, found && h('span', { class: 'reading' }, quantity(found.Value, found.Unit)));
+
 /** A button that sets or clears a search. @param {import('../main.js').View} view @param {(text: string) => void} search @param {string} text @param {any} label */
 export function searchChip(view, search, text, label) {
   const on = view.query.get('filter') === text;
@@ -79,7 +88,9 @@ export function pager(view, page, rows) {
  */
 export function listing(view, kind, heads, cells, instead, above) {
   const asked = view.query.get('sort') ?? '';
-  const [column, direction] = /^(Name|Status|Size|Signal|Availability)(:(asc|desc))?$/.test(asked) ? asked.split(':') : ['Status', 'asc'];
+  const reading = view.query.get('reading') ?? '';
+  const isKnown = /^(Name|Status|Size|Signal|Reading|Availability)(:(asc|desc))?$/.test(asked) && (reading || !asked.startsWith('Reading'));
+  const [column, direction] = isKnown ? asked.split(':') : [reading ? 'Reading' : 'Status', 'asc'];
   const page = Math.max(1, Math.floor(Number(view.query.get('page'))) || 1);
   const chosen = (view.query.get('status') ?? '').split(',').filter((name) => STATUSES.includes(name));
   const search = view.query.get('filter') ?? '';
@@ -121,15 +132,18 @@ export function listing(view, kind, heads, cells, instead, above) {
     title: titles[kind],
     menu: kind,
     path: `internal/ui/list/${kind}`,
-    query: { q: search, site: view.query.get('site'), days: days || undefined, status: chosen.join(), sort: `${column}:${direction ?? 'asc'}`, offset: (page - 1) * ROWS, limit: ROWS },
+    query: { q: search, site: view.query.get('site'), days: days || undefined, reading, status: chosen.join(), sort: `${column}:${direction ?? 'asc'}`, offset: (page - 1) * ROWS, limit: ROWS },
     draw(data) {
       if (data.Total === 0) return data.Hidden && kind !== 'nodes' && !isAnonymous() ? partial() : instead;
       const { rows, moved } = orderRows(data, view);
       /** @type {[string, string?][]} */
-      const columns = data.Days ? [...heads, ['Availability', 'Availability']] : heads;
+      const columns = [...heads];
+      if (reading) columns.push([reading, 'Reading']);
+      if (data.Days) columns.push(['Availability', 'Availability']);
+      const allCells = (/** @type {any} */ row) => [...cells(row, data), ...(reading ? [readingCell(reading, row.Reading)] : []), ...(data.Days ? [trend(row)] : [])];
       // Narrow screens have no column heads.
       const orders = columns.flatMap(([text, name]) => (name ? [[`${name}:asc`, `By ${name === 'Status' ? 'status' : name === 'Name' ? 'name' : text.toLowerCase()}`]] : []));
-      const menus = h('span', { class: 'menus', key: 'menus' }, siteMenu(view, data.Sites), menu(view, 'sort', 'Order', `${column}:asc`, orders), data.Days && menu(view, 'days', 'Time of the availability', `${days}`, DAYS.map((days) => [`${days}`, say.days(days)])));
+      const menus = h('span', { class: 'menus', key: 'menus' }, siteMenu(view, data.Sites), readingMenu(view, reading, data.Readings), menu(view, 'sort', 'Order', `${column}:asc`, orders), data.Days && menu(view, 'days', 'Time of the availability', `${days}`, DAYS.map((days) => [`${days}`, say.days(days)])));
       const release = () => {
         if (!view.local.moved) return;
         view.local.data = undefined;
@@ -146,7 +160,7 @@ export function listing(view, kind, heads, cells, instead, above) {
         troubles(data.Rows, view),
         rows.length === 0
           ? h('p', { key: 'none' }, say.noMatch, ' ', h('button', { type: 'button', onclick: clear }, 'Clear the search'))
-          : table(titles[kind], columns.map(head), rows, (row) => row.Name, (row) => [...cells(row, data), ...(data.Days ? [trend(row)] : [])].map((cell, at) => (at === STATUS ? [cell, silenceMark(data.Silences, kind === 'services' ? 'Service' : 'Node', row, view)] : cell)), { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),
+          : table(titles[kind], columns.map(head), rows, (row) => row.Name, (row) => allCells(row).map((cell, at) => (at === STATUS ? [cell, silenceMark(data.Silences, kind === 'services' ? 'Service' : 'Node', row, view)] : cell)), { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),
         h('p', { class: 'dim count', key: 'count' }, data.Matched === data.Total ? counted(data.Total, kind.slice(0, -1)) : `${number(data.Matched)} of ${counted(data.Total, kind.slice(0, -1))}`),
         pager(view, page, data.Matched),
         !data.History && historyNote(false),

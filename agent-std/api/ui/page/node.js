@@ -93,10 +93,13 @@ export default function node(view, name, tab) {
         denials(view, [['node', data.Node]], [['operator']]),
       ]);
       const kind = kindOf(row, data.Node) ?? (device ? (data.Meta.device === 'mqtt' ? 'mqtt' : 'sleeping') : data.Meta?.firmware && 'board');
-      const controls = kind === 'board' && (await (await view.load('board'))?.default(view, data.Node));
-      return { kind, controls, history, leads, members, member, unapplied, row, device, past, quiet, denied, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
+      const [controls, plots] = await Promise.all([
+        kind === 'board' && view.load('board').then((module) => module?.default(view, data.Node)),
+        ['board', 'sleeping', 'mqtt'].includes(kind) && view.load('plots').then((module) => module?.default(view, data.Node)),
+      ]);
+      return { kind, controls, plots, history, leads, members, member, unapplied, row, device, past, quiet, denied, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
     },
-    draw(data, { kind, controls, history, leads, members, member, unapplied, row, device, past, quiet, denied, remote, away }) {
+    draw(data, { kind, controls, plots, history, leads, members, member, unapplied, row, device, past, quiet, denied, remote, away }) {
       if (!data) return [failed(new Failure(404, ''), '', view, this), formerHistory(past, view)];
       const isDead = hasFailed(data.Checks);
       const isNew = data.Checks.some(isExpected);
@@ -125,6 +128,7 @@ export default function node(view, name, tab) {
         silences(quiet?.filter((/** @type {any} */ one) => (one.Node ? names(one.Node, data.Node, data.Meta?.site) : !one.Service || data.Services.some((/** @type {any} */ own) => same(one.Service, own.Service)))), view),
         profile(kind === 'board' && !isNew ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { Room: room, Site: site, ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
         !isNew && section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || isUnchecked || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true, class: isDead || problem ? 'section outdated' : 'section' }),
+        plots,
         historySection(past, view),
         data.Services.length > 0 && section('services', ['Services ', badge(data.Services.length)], firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
           h('a', { href: view.link([view.dc, 'services', one.Service]) }, short(one.Service)),
