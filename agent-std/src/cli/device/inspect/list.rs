@@ -600,7 +600,8 @@ mod tests {
     fn the_lowest_reading_comes_first() {
         let reports = [("a", "heap=900"), ("b", "rssi=-9"), ("c", "rssi=-100 heap=41000"), ("d", "rssi=-61")];
         let nodes = reports.map(|(node, _)| json!({"Node": node, "Meta": {"board": "pico-w"}}));
-        let checks = reports.map(|(node, output)| json!({"Node": node, "CheckID": "board", "Output": output}));
+        let checks = reports
+            .map(|(node, output)| json!({"Node": node, "CheckID": "board", "Status": "passing", "Output": output}));
         let snapshot = snapshot(json!(nodes), json!(checks), Vec::new());
         let sorted = |name| {
             let mut devices = snapshot.with(devices);
