@@ -95,7 +95,11 @@ impl Plots {
                 match all.iter_mut().find(|series| series.label.is_of(reading)) {
                     Some(series) if steps > 0 => series.set(self.label(reading), reading),
                     Some(_) => {}
-                    None => all.push(Series::new(self.label(reading), reading)),
+                    None => {
+                        // An allocator need not return spare capacity when the vector shrinks.
+                        all.reserve_exact(1);
+                        all.push(Series::new(self.label(reading), reading));
+                    }
                 }
             }
             trim(&mut all, &current);
