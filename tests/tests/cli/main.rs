@@ -40,6 +40,8 @@ mod ui_pages;
 #[cfg(feature = "long")]
 mod ui_phone;
 mod ui_problems;
+#[cfg(feature = "long")]
+mod ui_readings;
 mod ui_states;
 #[cfg(feature = "long")]
 mod ui_timelines;

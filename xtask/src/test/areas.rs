@@ -208,6 +208,7 @@ pub const MODULES: &[Module] = &[
     module("watched_hosts", Servers, 80),
     Module { name: "ui_actions", area: Boards, seconds: 240, alone: false, long: true },
     Module { name: "ui_phone", area: Cli, seconds: 30, alone: false, long: true },
+    Module { name: "ui_readings", area: Cli, seconds: 40, alone: false, long: true },
     Module { name: "ui_timelines", area: Cli, seconds: 40, alone: false, long: true },
     Module { name: "ui_boards", area: Boards, seconds: 150, alone: false, long: true },
     // It measures times.
@@ -266,6 +267,7 @@ impl Module {
             "hostile_load" | "mesh_proxy" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear"
             | "stale_health" => Some(600),
             "alerts" | "c_library" | "esp_idf" | "qemu_hostile" | "sim_churn" => Some(300),
+            "metrics" => Some(120),
             "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations" | "systemd_unit"
             | "ui_states" => Some(100),
             "qemu_boot" | "ui_access" | "ui_acls" | "ui_history" | "ui_overview" => Some(60),
