@@ -61,7 +61,7 @@ Usage: cargo xtask <task>
                    (default 1000) from SEED (default 1); --seed alone replays one
                    instead of flags, each sim takes its seeds from LICTOR_SEEDS: 7, 3,7 or 10..20
   bench [--quick] [start] [idle] [kv] [reads] [watch] [catalog] [services] [lists] [restore] [failover] [gossip] [proxy]
-        [history] [hosts] [remote [--boards=N]] [hostile [--seconds=N]]
+        [history] [hosts] [remote [--boards=N]] [readings] [hostile [--seconds=N]]
                    measure the core alone, and the agent beside the real Consul in one run
   fuzz MINUTES     search for inputs that make agent-core fail; needs a nightly compiler and cargo-fuzz
   peers            install the real Consul and Serf agents that the tests use; prints their folder

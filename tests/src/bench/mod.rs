@@ -16,6 +16,7 @@ pub mod load;
 pub mod loss;
 pub mod proc;
 pub mod proxy;
+pub mod readings;
 pub mod reads;
 pub mod remote;
 pub mod restore;

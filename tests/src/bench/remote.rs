@@ -191,7 +191,7 @@ fn coordinate_writes(cluster: &Cluster, span: Duration) -> Result<usize> {
     Ok(indexes.len() - 1)
 }
 
-fn last_index(cluster: &Cluster) -> Result<u64> {
+pub(super) fn last_index(cluster: &Cluster) -> Result<u64> {
     Ok(text(&cluster.get("/v1/agent/self")?["Stats"]["raft"], "last_log_index").parse()?)
 }
 
@@ -202,7 +202,7 @@ fn passing(cluster: &Cluster) -> Result<BTreeMap<String, Value>> {
 }
 
 /// Creates what `device provision -cluster` does. Returns the number and token of each board.
-fn provision(cluster: &Cluster, boards: usize) -> Result<Vec<(usize, String)>> {
+pub(super) fn provision(cluster: &Cluster, boards: usize) -> Result<Vec<(usize, String)>> {
     eprintln!("  creating {boards} policies and tokens");
     // This creates the role.
     cluster.provision("first", &[])?;

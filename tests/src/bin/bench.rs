@@ -5,15 +5,15 @@ use std::{process::ExitCode, time::Duration};
 use agent_tests::{
     Result,
     bench::{
-        Plan, catalog, changes, failover, gossip, history, hostile_board, idle, kv, lists, proxy, reads, remote,
-        restore, services, start, table::Table, timelines, watch, watched_hosts,
+        Plan, catalog, changes, failover, gossip, history, hostile_board, idle, kv, lists, proxy, readings, reads,
+        remote, restore, services, start, table::Table, timelines, watch, watched_hosts,
     },
 };
 
 /// The name of a part, and the function that measures it.
 type Part = (&'static str, fn(&mut Table, Plan) -> Result<()>);
 
-const PARTS: [Part; 18] = [
+const PARTS: [Part; 19] = [
     ("start", |table, plan| start::run(table, plan.rounds)),
     ("idle", |table, plan| idle::run(table, plan.idle)),
     ("kv", |table, plan| kv::run(table, plan.load)),
@@ -31,6 +31,7 @@ const PARTS: [Part; 18] = [
     ("proxy", |table, plan| proxy::run(table, plan.load)),
     ("gossip", |table, plan| gossip::run(table, plan.members, plan.idle, plan.rounds)),
     ("remote", |_, plan| remote::run(plan.boards, plan.idle)),
+    ("readings", |table, _| readings::run(table)),
     ("hostile", |_, plan| hostile_board::run(plan.hostile)),
 ];
 
@@ -73,8 +74,8 @@ fn run() -> Result<()> {
     plan.hostile = seconds.map_or(plan.hostile, Duration::from_secs);
     let mut table = Table::default();
     let measured = PARTS.into_iter().try_for_each(|(name, part)| {
-        // Heartbeats cannot be hurried, so a quick run has remote boards only on request.
-        let is_usual = name != "remote" || plan.idle == Plan::FULL.idle;
+        // Heartbeats and syncs cannot be hurried, so a quick run has remote boards only on request.
+        let is_usual = !["remote", "readings"].contains(&name) || plan.idle == Plan::FULL.idle;
         if wanted.is_empty() && is_usual || wanted.iter().any(|wanted| wanted == name) {
             eprintln!("measuring: {name}");
             part(&mut table, plan)?;
