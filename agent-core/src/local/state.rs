@@ -181,7 +181,7 @@ impl CheckSlot {
         let (mut len, mut room, mut changed) = (0, area.len(), false);
         area.copy_within(..kept, to);
         let mut put = |text: &str| {
-            let part = &text.as_bytes()[..text.floor_char_boundary(room)];
+            let part = start_of(text, room);
             // What follows a cut text is left out.
             room = if part.len() < text.len() { 0 } else { room - part.len() };
             let place = &mut area[len..len + part.len()];
@@ -219,6 +219,19 @@ impl CheckSlot {
     }
 }
 
+/// The start of `text` that fits into `room`. A value such as that of `celsius=21.5` is left out instead of being cut, because the
+/// servers would take its first digits for a reading.
+fn start_of(text: &str, room: usize) -> &[u8] {
+    let (start, rest) = text.as_bytes().split_at(text.floor_char_boundary(room));
+    if matches!(rest, [] | [b' ', ..]) {
+        return start;
+    }
+    match start.iter().rposition(|byte| matches!(byte, b'=' | b' ')) {
+        Some(at) if start[at] == b'=' && matches!(start[at + 1..], [b'-' | b'0'..=b'9', ..]) => &start[..=at],
+        _ => start,
+    }
+}
+
 /// Address or URL of a check, from the beginning of its block.
 fn target(block: &[u8]) -> &str {
     let mut reader = Reader::new(block);
@@ -238,4 +251,17 @@ fn printable(bytes: &mut [u8]) -> usize {
         from = bad;
     }
     bytes.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::start_of;
+
+    #[test]
+    fn a_cut_output_has_no_part_of_a_number() {
+        let text = "door=open celsius=-21.5 sent=500k";
+        let cut = |room| str::from_utf8(start_of(text, room)).unwrap();
+        assert_eq!([7, 20, 22, 23].map(cut), ["door=op", "door=open celsius=", "door=open celsius=", &text[..23]]);
+        assert_eq!([32, 33].map(cut), ["door=open celsius=-21.5 sent=", text]);
+    }
 }
