@@ -99,6 +99,7 @@ mod api;
 mod ascii;
 pub mod checks;
 pub mod config;
+pub mod crash;
 pub mod dns;
 mod hash;
 mod health;

@@ -61,7 +61,7 @@ pub enum Kind {
 
 /// Identifies a firmware by its machine code, so that its log is only decoded with the right ELF file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Code([u32; 3]);
+pub struct Code(pub(crate) [u32; 3]);
 
 impl Code {
     /// For firmware that only logs text.
@@ -78,6 +78,11 @@ impl Code {
     /// The address of the bytes that identify the firmware, and their number.
     pub const fn place(self) -> (u32, u32) {
         (self.0[0], self.0[1])
+    }
+
+    /// The hash of these bytes.
+    pub const fn hash(self) -> u32 {
+        self.0[2]
     }
 
     /// Reads the content of a [`Kind::Reset`]. `None`: it does not have 12 bytes.

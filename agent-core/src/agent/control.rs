@@ -6,21 +6,28 @@
 //!
 //! Anybody with the gossip key can send a wake-up, so it only makes the board ask. The servers check the operator's token,
 //! and the board only obeys a reply on a connection that authenticates the server.
+//!
+//! The same call carries the report of a crash (channel.md §12). Older servers refuse that field, so it gets a call of its own.
 
 use super::{Agent, calls::identity};
 use crate::{
+    crash::CrashMemory,
     log_ring::LogRing,
     rpc::Task,
     time::{Duration, Instant},
     wire::{
         entries::{Entries, keys},
         msgpack::Writer,
-        rpc::control::{DONE, IDENTIFY, LOGS, POLL, RESTART, UNAUTHENTICATED, UNSUPPORTED, unpack},
+        rpc::control::{CRASH_STORED, DONE, IDENTIFY, LOGS, POLL, RESTART, UNAUTHENTICATED, UNSUPPORTED, unpack},
     },
 };
 
 /// Least time between the end of a poll and the next one, which limits what a flood of wake-ups costs.
 const PAUSE: Duration = Duration::from_millis(500);
+/// Seconds until a crash report is sent for the second time. The leader has usually stored it by then.
+const FIRST_REPEAT_SECS: u16 = 2;
+/// That time doubles up to about an hour, so that servers which never store reports cost little traffic.
+const LAST_REPEAT_SECS: u16 = 4096;
 
 /// What an operator wants the firmware to do: see [`Agent::take_request`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,9 +57,14 @@ pub(super) struct Control<'m> {
     pub(super) unanswered: u64,
     request: Option<Request>,
     log: Option<(&'m LogRing, EmitLog)>,
+    /// The crash report that no server has stored yet.
+    crash: Option<&'m CrashMemory>,
+    /// When it is sent, and the time from then until the next attempt.
+    crash_due: Instant,
+    crash_repeat_secs: u16,
 }
 
-impl Control<'_> {
+impl<'m> Control<'m> {
     pub(super) const IDLE: Self = Control {
         is_woken: false,
         is_answering: false,
@@ -64,11 +76,26 @@ impl Control<'_> {
         unanswered: 0,
         request: None,
         log: None,
+        crash: None,
+        crash_due: Instant::ZERO,
+        crash_repeat_secs: 0,
     };
 
     /// When the next poll is made.
     pub(super) fn due(&self) -> Instant {
-        if self.is_woken { self.not_before } else { Instant::END }
+        match self.crash {
+            _ if self.is_woken => self.not_before,
+            Some(_) => self.crash_due,
+            None => Instant::END,
+        }
+    }
+
+    /// Returns the crash report, unless the poll that begins now is for an operator.
+    fn crash_to_send(&mut self, now: Instant) -> Option<&'m CrashMemory> {
+        let crash = self.crash.filter(|_| !self.is_woken)?;
+        self.crash_due = now + Duration::from_secs(self.crash_repeat_secs.into());
+        self.crash_repeat_secs = (2 * self.crash_repeat_secs).min(LAST_REPEAT_SECS);
+        Some(crash)
     }
 }
 
@@ -87,6 +114,15 @@ impl<'m> Agent<'m> {
     pub fn use_log_ring(&mut self, ring: &'m LogRing) {
         ring.name(self.rng.next_u32() | 1);
         self.control.log = Some((ring, LogRing::emit));
+    }
+
+    /// Sends the report in `memory` to the servers if there is one, and clears it once they have stored it. Consul's servers never
+    /// do that.
+    pub fn report_crash(&mut self, memory: &'m CrashMemory) {
+        // The time and the number of the start help boards without entropy, whose seed is always the same.
+        let random = self.rng.next_u32() ^ self.now.as_micros() as u32 ^ (self.config.pool.epoch as u32) << 1;
+        self.control.crash = memory.prepare(random).then_some(memory);
+        self.control.crash_repeat_secs = FIRST_REPEAT_SECS;
     }
 
     /// Declares that the driver makes all connections for [`Purpose::Rpc`](super::Purpose::Rpc) through TLS, and verifies
@@ -114,19 +150,24 @@ impl<'m> Agent<'m> {
     /// Asks for a request, and answers the one that is `answered` unless that is 0.
     #[inline(never)]
     fn poll_requests(&mut self, answered: u64, status: u8) {
+        let crash = self.control.crash_to_send(self.now);
         (self.control.is_woken, self.control.is_answering) = (false, answered != 0);
         let us = identity(self.config, &self.node, &[], self.pool.own_address().ip());
         let (start, (action, from)) = (self.reports.start, unpack(answered));
         let log = self.control.log.filter(|_| action == LOGS && status == DONE);
         self.call_named(Task::Poll, POLL, &|w, _, _| {
-            let mut entries =
-                Entries::new(w, keys!("Answered", "Datacenter", "Log", "Node", "Start", "Status", "Token"));
+            let keys = keys!("Answered", "Datacenter", "Log", "Node", "Start", "Status", "Token");
+            let mut entries = Entries::and(w, keys, crash.is_some().into());
             let value = entries.uint(answered).text(us.datacenter).value();
             match log {
                 Some((ring, emit)) => emit(ring, value, from),
                 None => value.nil(),
             }
             entries.text(us.node.name).text(start.as_str()).uint(status.into()).text(us.token);
+            if let Some(crash) = crash {
+                w.text("Crash");
+                crash.emit(w);
+            }
         });
     }
 
@@ -136,6 +177,12 @@ impl<'m> Agent<'m> {
         (control.is_answering, control.not_before) = (false, now + PAUSE);
         if core::mem::take(&mut control.restarts) {
             control.request = Some(Request::Restart);
+            return;
+        }
+        if request == CRASH_STORED {
+            if let Some(crash) = control.crash.take() {
+                crash.clear();
+            }
             return;
         }
         if request == 0 {

@@ -187,7 +187,11 @@ pub(crate) fn unpack(reader: &mut Reader<'_>) -> Value {
         Kind::Bool => reader.bool().unwrap().into(),
         Kind::Int => reader.int().unwrap().into(),
         Kind::Float => reader.float().unwrap().into(),
-        Kind::Raw => reader.text().unwrap().into(),
+        // Bytes that are no text become a list of numbers.
+        Kind::Raw => {
+            let bytes = reader.raw().unwrap();
+            str::from_utf8(bytes).map_or_else(|_| bytes.into(), Value::from)
+        }
         Kind::Array => (0..reader.array().unwrap()).map(|_| unpack(reader)).collect(),
         Kind::Map => {
             let mut map = Map::new();

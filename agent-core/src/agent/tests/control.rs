@@ -4,10 +4,11 @@ use core::sync::atomic::AtomicU8;
 
 use super::*;
 use crate::{
+    crash::{Cause, Crash, CrashMemory},
     log_ring::{Code, Kind, LogRing},
     wire::{
         gossip::Ping,
-        rpc::control::{DONE, IDENTIFY, LOGS, RESTART, UNAUTHENTICATED, UNSUPPORTED, pack},
+        rpc::control::{CRASH_STORED, DONE, IDENTIFY, LOGS, RESTART, UNAUTHENTICATED, UNSUPPORTED, pack},
     },
 };
 
@@ -161,4 +162,49 @@ fn a_board_with_a_token_obeys_no_plain_connection() {
     }
     world.agent.trust_rpc_connections();
     assert_eq!(world.request(LOGS, 0)["Log"]["Data"], "\u{6}\u{3}secret");
+}
+
+impl World {
+    /// A board that has crashed before this start.
+    fn crashed() -> (Self, &'static CrashMemory) {
+        let (mut world, memory) = (World::board(), Box::leak(Box::new(CrashMemory::new())));
+        memory.keep(&Crash::new(Cause::Hang, Code::NONE, None, 0x1000_4abc, 0));
+        world.agent.report_crash(memory);
+        (world, memory)
+    }
+
+    /// The crash reports since the last call.
+    fn take_crashes(&mut self) -> Vec<Crash> {
+        let calls = core::mem::take(&mut self.server.calls);
+        let sent =
+            calls.into_iter().filter_map(|(_, args)| serde_json::from_value::<Vec<u8>>(args["Crash"].clone()).ok());
+        sent.map(|bytes| Crash::parse(&bytes).unwrap()).collect()
+    }
+}
+
+#[test]
+fn a_crash_report_is_only_cleared_once_the_servers_have_stored_it() {
+    let (mut world, memory) = World::crashed();
+    world.run(secs(10));
+    let sent = world.take_crashes();
+    assert_eq!(sent, vec![memory.report().unwrap(); 3]);
+    assert_ne!(sent[0].id(), 0);
+
+    // After another start, it is the same report.
+    world.agent.report_crash(memory);
+    world.server.requests.push(CRASH_STORED);
+    world.run(secs(3600));
+    assert_eq!(world.take_crashes(), sent[..1]);
+    assert_eq!(memory.report(), None);
+}
+
+#[test]
+fn servers_that_store_no_crash_reports_get_one_an_hour_and_requests_without_it() {
+    let (mut world, memory) = World::crashed();
+    world.run(secs(3 * 3600));
+    world.take_crashes();
+    assert!(world.request(IDENTIFY, 30).get("Crash").is_none());
+    world.run(secs(6 * 3600));
+    assert_eq!(world.take_crashes().len(), 5);
+    assert!(memory.report().is_some());
 }

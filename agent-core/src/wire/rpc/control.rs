@@ -10,6 +10,9 @@ pub const IDENTIFY: u8 = 2;
 /// The action that reads its log. The argument is a position in the ring.
 pub const LOGS: u8 = 3;
 
+/// The reply to a call with a crash report, once the servers have stored that. It is no request, and gets no answer.
+pub const CRASH_STORED: u64 = pack(0, 4, 0);
+
 /// The status of a request that the board carries out.
 pub const DONE: u8 = 0;
 /// The status of a request that the firmware has no function for.

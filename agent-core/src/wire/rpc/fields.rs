@@ -1,7 +1,7 @@
 //! The calls that boards make, and their fields. A server accepts nothing else through the channel (channel.md §4).
 //!
 //! The tables only grow, because released firmware must keep working. Released servers refuse a new field, so firmware may
-//! only write one when it knows that its servers have it.
+//! only write one when it knows that its servers have it, or in a call that may fail.
 
 use core::fmt;
 
@@ -97,6 +97,7 @@ const ANSWER: Shape = Struct(&[
     DATACENTER,
     TOKEN,
     ("Answered", Scalar),
+    ("Crash", Scalar),
     ("Log", LOG),
     ("Node", Scalar),
     ("Start", Scalar),
