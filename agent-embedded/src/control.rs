@@ -2,6 +2,7 @@
 
 use agent_core::{
     agent::Request,
+    crash::CrashMemory,
     log_ring::LogRing,
     time::{Duration, Instant},
 };
@@ -59,6 +60,14 @@ impl<'m> Link<'m> {
     /// As [`Link::command`].
     pub fn use_log_ring(&self, ring: &'m LogRing) {
         self.with(|agent| agent.use_log_ring(ring));
+    }
+
+    /// Sends the report of a crash before this start to the servers, if `memory` has one. With OTA updates, `Ota::run` does that.
+    ///
+    /// # Panics
+    /// As [`Link::command`].
+    pub fn report_crash(&self, memory: &'m CrashMemory) {
+        self.input(|agent, _| agent.report_crash(memory));
     }
 
     /// Passes the agent's request on to the task that waits for it.

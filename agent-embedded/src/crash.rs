@@ -1,6 +1,7 @@
-//! The handler of panics and faults: it logs them for `lictor device logs`, and lets the next start report their place.
+//! The handlers of panics, faults and hangs. They log for `lictor device logs`, and let the next start report the place and the
+//! backtrace.
 //!
-//! Firmware with OTA updates calls `panicked` and `faulted`:
+//! Firmware with OTA updates calls `panicked`, `faulted`, and in the interrupt before its watchdog's reset `hung`:
 //!
 //! ```ignore
 //! #[panic_handler]
@@ -14,7 +15,7 @@
 //! }
 //! ```
 //!
-//! Other firmware calls [`log_panic`] or [`log_fault`], and then resets its chip.
+//! Other firmware calls a [`Recorder`](crate::backtrace::Recorder), then [`log_panic`] or [`log_fault`], and resets its chip.
 
 use core::{
     fmt::{self, Write},
@@ -29,7 +30,10 @@ use heapless::String;
 
 use crate::fmt::log;
 #[cfg(feature = "update")]
-use crate::update::{Chip, Panic};
+use crate::{
+    backtrace::{Cause, Recorder, Registers, cortex_m_fault},
+    update::{Chip, Panic},
+};
 
 /// Bytes of a log line besides its text. defmt takes 16 for the line's index, the types of two arguments, the text's length
 /// and a line number. The rest is for the firmware's timestamp.
@@ -41,27 +45,81 @@ const CUT: &str = "...";
 
 /// Whether a panic is being handled. Formatting its message may panic too.
 static IS_NESTED: AtomicBool = AtomicBool::new(false);
+/// Whether the firmware has stopped feeding its watchdog on purpose.
+static IS_RESET_EXPECTED: AtomicBool = AtomicBool::new(false);
 
-/// Logs a panic, keeps its place for [`Ota::last_panic`](crate::update::Ota::last_panic), and restarts the board. No other
-/// task or interrupt handler runs any more.
+/// Logs a panic, keeps its place for [`Ota::last_panic`](crate::update::Ota::last_panic) and its backtrace, and restarts the
+/// board. No other task or interrupt handler runs any more.
+///
+/// On RISC-V, a panic in the handler of an exception counts as that exception, because esp-hal turns faults into panics.
 #[cfg(feature = "update")]
 pub fn panicked<C: Chip>(info: &PanicInfo<'_>) -> ! {
+    let here = Registers::here();
     CriticalSectionMutex::new(()).lock(|()| {
         // This comes first, because formatting the message may hang.
         if let Some(place) = info.location().filter(|_| !IS_NESTED.load(Relaxed)) {
-            C::write_panic(Panic::new(place.file(), place.line()).encode());
+            let recorder = C::crash_recorder();
+            let (cause, at, place) = match recorder.as_ref().and_then(Recorder::risc_v_exception) {
+                Some((cause, at)) => (cause, at, Panic::at_address(at.pc).encode()),
+                None => {
+                    let place = Panic::new(place.file(), place.line()).encode();
+                    (Cause::Panic(place), here, place)
+                }
+            };
+            C::write_panic(place);
+            if let Some(recorder) = recorder {
+                recorder.walk(cause, at);
+            }
         }
         log_panic(info);
         C::reset()
     })
 }
 
-/// Does what [`log_fault`] does, and restarts the board. Its next start reports a panic at `address`.
+/// For a Cortex-M: does what [`log_fault`] does, and restarts the board. Its next start reports a panic at `address`, and the
+/// backtrace.
 #[cfg(feature = "update")]
 pub fn faulted<C: Chip>(address: u32, caller: u32, ring: &LogRing) -> ! {
     C::write_panic(Panic::at_address(address).encode());
+    if let Some(recorder) = C::crash_recorder() {
+        let mut at = recorder.interrupted().unwrap_or_default();
+        (at.pc, at.lr) = (address, caller);
+        recorder.walk(cortex_m_fault(), at);
+    }
     log_fault(address, caller, Some(ring));
     C::reset()
+}
+
+/// Keeps the backtrace of the code that hangs, and waits for the watchdog. Call it in an interrupt that comes at least half a
+/// second before the watchdog's reset.
+#[cfg(feature = "update")]
+pub fn hung<C: Chip>() -> ! {
+    if let Some(recorder) = C::crash_recorder()
+        && let Some(at) = recorder.interrupted()
+        && !is_watchdog_reset_expected()
+    {
+        recorder.walk(Cause::Hang, at);
+        log!(error, "the watchdog was not fed: hanging at {:#x}", at.pc);
+    }
+    loop {
+        core::hint::spin_loop();
+    }
+}
+
+/// Declares that the firmware stops feeding its watchdog on purpose, for example because its radio hears nothing. That reset is
+/// not reported as a hang. [`Guard`](crate::Guard) calls this.
+pub fn expect_watchdog_reset() {
+    IS_RESET_EXPECTED.store(true, Relaxed);
+}
+
+/// Takes [`expect_watchdog_reset`] back.
+pub fn cancel_watchdog_reset() {
+    IS_RESET_EXPECTED.store(false, Relaxed);
+}
+
+/// Whether [`expect_watchdog_reset`] is in force.
+pub fn is_watchdog_reset_expected() -> bool {
+    IS_RESET_EXPECTED.load(Relaxed)
 }
 
 /// Logs two errors: the place of a panic, and its message. Each has at most 224 bytes of text.

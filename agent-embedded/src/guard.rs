@@ -5,6 +5,7 @@ use agent_core::{
     checks::Health,
     local::CheckDef,
     time::{Duration, Instant},
+    wire::rpc::Text,
 };
 use embassy_futures::{
     select::{Either, select},
@@ -14,8 +15,9 @@ use embassy_net::Stack;
 use embassy_time::{Timer, with_timeout};
 
 use crate::{
-    Link, Liveness, Text,
+    Link, Liveness,
     clock::now,
+    crash,
     fmt::log,
     report::{self, Report, Reset},
     update::Panic,
@@ -83,13 +85,15 @@ impl<W: Watchdog> Guard<W> {
             return result;
         }
         log!(error, "no address from the Wi-Fi network: restarting");
+        crash::expect_watchdog_reset();
         core::future::pending().await
     }
 
     /// Feeds the watchdog while the agent and the network work, and then lets it reset the board.
     ///
-    /// It reports the uptime, `reset` and the `panic` before it in the TTL check [`report::CHECK`], which it registers unless the
-    /// firmware has done so. The [reason of the start](Link::set_start_reason), such as `requested`, replaces `reset`.
+    /// It reports the uptime, the [vitals](crate::vitals), `reset` and the `panic` before it in the TTL check [`report::CHECK`],
+    /// which it registers unless the firmware has done so. The [reason of the start](Link::set_start_reason), such as
+    /// `requested`, replaces `reset`.
     ///
     /// It calls `restart_network` when the network chip [seems to hang](Liveness::needs_network_reset). That must return
     /// before the watchdog's timeout.
@@ -116,6 +120,7 @@ impl<W: Watchdog> Guard<W> {
             self.feed().await;
         }
         log!(error, "the agent or the network has stopped: starting again");
+        crash::expect_watchdog_reset();
         core::future::pending().await
     }
 
@@ -131,13 +136,15 @@ impl<W: Watchdog> Guard<W> {
 fn report(lictor: &Link<'_>, reset: Reset, panic: Option<Panic>) -> bool {
     let writes = cfg!(feature = "persist").then(|| lictor.counters().kept);
     let report = Report { reset, uptime: now().saturating_since(Instant::ZERO), writes, rssi: None, hour: None };
-    let mut output = Text::new();
-    // Without a signal and traffic, both fit.
-    let _ = match panic {
-        Some(panic) => report.write_after_panic(panic.text().as_str(), &mut output),
-        None => lictor.with_agent(|agent| report.write_for(agent, &mut output)),
+    let output = match panic {
+        Some(panic) => {
+            let mut reason = Text::<34>::new("panic ");
+            reason.push(panic.text().as_str().as_bytes());
+            report.with_vitals(reason.as_str())
+        }
+        None => lictor.with_agent(|agent| report.with_vitals(agent.start_reason())),
     };
-    lictor.report(CHECK.id, Health::Passing, &output).is_ok()
+    lictor.report(CHECK.id, Health::Passing, output.as_str()).is_ok()
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 #![cfg_attr(not(test), no_std)]
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 #![warn(missing_docs)]
 //! Runs [`agent_core`] on a microcontroller, with the sockets of embassy-net and without a heap.
 //!
@@ -44,6 +44,7 @@ A [`Tap`] around the network driver counts what the link carries, and finds othe
 //! - `discover`: finds agents in the board's own network, with the messages of [`mdns`]
 //! - `sleeping`: reports of devices that sleep, or that are too small for an agent
 
+pub mod backtrace;
 #[cfg(feature = "net")]
 mod clock;
 #[cfg(feature = "net")]
@@ -126,6 +127,7 @@ mod udp;
 pub mod update;
 #[cfg(feature = "usage")]
 mod usage;
+pub mod vitals;
 #[cfg(feature = "net")]
 pub mod wifi;
 pub mod wifi_choice;

@@ -6,11 +6,12 @@
 //!
 //! The uptime is rounded, and more coarsely the longer it is. An output that has not changed costs the servers nothing,
 //! so a board that has run for weeks writes to the catalog once a day. The traffic of the last hour is rounded for the
-//! same reason. The strength of a radio's signal is not rounded. It always varies a little, so firmware should report
-//! the old value until the difference is clear.
+//! same reason, and so are the [`vitals`].
 
 use agent_core::{agent::Agent, config::Traffic, time::Duration, wire::rpc::Text};
 use heapless::{CapacityError, string::StringView};
+
+use crate::vitals;
 
 /// Node metadata: the kind of board.
 pub const BOARD: &str = "board";
@@ -18,6 +19,8 @@ pub const BOARD: &str = "board";
 pub const FIRMWARE: &str = "firmware";
 /// Id of the check whose output [`Report::write`] writes.
 pub const CHECK: &str = "board";
+/// Bytes of [`Report::with_vitals`]. The agent cuts an output that is longer than its check's share of the memory `text`.
+pub const MAX_OUTPUT: usize = 128;
 
 /// Why a board started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,12 +124,36 @@ impl Report {
         }
     }
 
+    /// Returns the output of [`Report::write_for`] with the [`vitals`], which have the signal in place of [`Report::rssi`].
+    /// `reason` is [`Agent::start_reason`].
+    pub fn with_vitals(&self, reason: &str) -> Text<MAX_OUTPUT> {
+        let mut text = Text::new("reset=");
+        text.push(if reason.is_empty() { self.reset.as_str() } else { reason }.as_bytes());
+        // The vitals come early, because a small board cuts off the end.
+        Report { rssi: None, ..*self }.push_values(vitals::words().as_str(), &mut text);
+        text
+    }
+
     /// `reason` has the two parts of the value of `reset`.
     fn write_with(&self, reason: [&str; 2], out: &mut StringView) -> Result<(), CapacityError> {
+        let mut text = Text::EMPTY;
+        self.push_values("", &mut text);
+        let before = out.len();
+        let written =
+            ["reset=", reason[0], reason[1], text.as_str()].into_iter().try_for_each(|part| out.push_str(part));
+        if written.is_err() {
+            out.truncate(before);
+        }
+        written
+    }
+
+    /// Appends all but `reset`, with the words `more` after the uptime.
+    fn push_values(&self, more: &str, text: &mut Text<MAX_OUTPUT>) {
         let (value, unit) = rounded(self.uptime);
-        let mut text = Text::<96>::new(" uptime=");
+        text.push(b" uptime=");
         text.push_number(value);
         text.push(unit.as_bytes());
+        text.push(more.as_bytes());
         if let Some(writes) = self.writes {
             text.push(b" writes=");
             text.push_number(writes.into());
@@ -142,13 +169,6 @@ impl Report {
                 text.push(b"k");
             }
         }
-        let before = out.len();
-        let written =
-            ["reset=", reason[0], reason[1], text.as_str()].into_iter().try_for_each(|part| out.push_str(part));
-        if written.is_err() {
-            out.truncate(before);
-        }
-        written
     }
 }
 

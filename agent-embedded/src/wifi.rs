@@ -14,6 +14,7 @@ use crate::{
     outage::Cause,
     provision::Wifi,
     report::Reset,
+    vitals,
     wifi_choice::{Choice, REFUSALS, Reach},
 };
 
@@ -102,7 +103,8 @@ const TIMES: Times =
 ///
 /// - `rejoin` returns when nothing arrives although the connection seems to exist: see
 ///   [`Liveness::needs_network_reset`](crate::Liveness::needs_network_reset). It may be dropped before it returns.
-/// - `on_signal` gets the strength of the signal in dBm every ten seconds, and 0 when there is none.
+/// - `on_signal` gets the strength of the signal in dBm every ten seconds, and 0 when there is none. The board reports it
+///   among its [`vitals`] anyway.
 ///
 /// Some radios need the whole board to restart: see [`Liveness::for_wifi`](crate::Liveness::for_wifi).
 pub async fn stay_connected<R: Radio>(radio: &mut R, rejoin: impl AsyncFnMut(), on_signal: impl FnMut(i32)) -> ! {
@@ -141,6 +143,10 @@ async fn stay_with<R: Radio>(
     mut rejoin: impl AsyncFnMut(),
     mut on_signal: impl FnMut(i32),
 ) -> ! {
+    let mut on_signal = |dbm| {
+        vitals::set_signal(dbm);
+        on_signal(dbm);
+    };
     network::with(|network| network.on_wifi_failure(Cause::NoWifi));
     loop {
         let name = select(radio, choice.index());

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     Handle,
+    backtrace::{self, Recorder},
     fmt::log,
     provision::{MAX_IMAGE, MoreSettings, Settings},
     report::{Reset, StartReason},
@@ -57,6 +58,10 @@ pub trait Chip {
     /// Writes these words.
     fn write_panic(words: [u32; 5]) {
         let _ = words;
+    }
+    /// What keeps the backtrace of a crash. By default, a chip keeps none.
+    fn crash_recorder() -> Option<Recorder> {
+        None
     }
     /// Resets the chip.
     fn reset() -> !;
@@ -158,6 +163,7 @@ impl<C: Chip> Ota<C> {
                 Boot { board: product, layout, area, has_otadata, slot, reset, panic, trial_register, crash_register };
             let (mut updater, step) = Updater::boot(flash, boot, settings);
             let release = updater.metadata().release;
+            backtrace::set_release(release);
             log!(info, "{} starts release {} in slot {}, reset: {}", product, release, slot, reset.as_str());
             Self::follow(&updater, step);
             Some(updater)
@@ -251,8 +257,8 @@ impl<C: Chip> Ota<C> {
     }
 
     /// Obeys the orders for this board, for ever. Without an update key in its settings, it takes none. Its watch and its
-    /// events are separate from those of the firmware. It also reports the reason of this start, and carries out
-    /// `lictor device restart`.
+    /// events are separate from those of the firmware. It also reports the reason of this start and the backtrace of a
+    /// crash, and carries out `lictor device restart`.
     ///
     /// A release that never calls this cannot be confirmed. It is rolled back after [`TRIAL_TIMEOUT`](super::TRIAL_TIMEOUT), by
     /// its agent or its [`Guard`](crate::Guard).
@@ -260,6 +266,9 @@ impl<C: Chip> Ota<C> {
         match self.panic {
             Some(place) => lictor.set_start_reason(StartReason::Panic(place.text().as_str())),
             None => lictor.set_start_reason(self.reason),
+        }
+        if let Some(recorder) = C::crash_recorder() {
+            lictor.report_crash(recorder.memory());
         }
         select(self.obey(lictor), lictor.restart_requested()).await;
         C::write(Register::Crashes, crashes::REQUESTED);
@@ -293,7 +302,7 @@ pub fn restart<C: Chip>() -> ! {
 
 /// Keeps the file and the line of a panic for [`Ota::last_panic`], and restarts the board. Call it in the panic handler.
 ///
-/// [`crash::panicked`](crate::crash::panicked) also logs the panic.
+/// [`crash::panicked`](crate::crash::panicked) also logs the panic, and keeps its backtrace.
 pub fn restart_after_panic<C: Chip>(info: &PanicInfo<'_>) -> ! {
     if let Some(place) = info.location() {
         C::write_panic(Panic::new(place.file(), place.line()).encode());

@@ -4,7 +4,7 @@
 //! let esp = Esp32::start(); // the first line of `main`
 //! let chip = esp_hal::init(Default::default());
 //! let mut watchdog = Rtc::new(chip.LPWR).rwdt;
-//! agent_esp32::start_watchdog(&mut watchdog, 30);
+//! agent_esp32::start_watchdog_with_alarm(&mut watchdog, 30);
 //! let mut ota = Ota::start(esp, &PRODUCT, OTA.take());
 //! agent_esp32::reset_radio(); // before `esp_radio::wifi::new`
 //! ```
@@ -13,14 +13,17 @@
 //! `chip.FLASH`.
 #![no_std]
 
+mod crash;
 #[cfg(feature = "wifi")]
 mod station;
+pub use crash::{paint_stack, start_watchdog_with_alarm};
 #[cfg(feature = "wifi")]
 pub use station::Station;
 
 use core::{cell::UnsafeCell, mem::MaybeUninit, ops::Range};
 
 use agent_embedded::{
+    backtrace::{CrashMemory, Recorder},
     report::Reset,
     update::{Chip, Layout, OTADATA, Register, SettingsArea, SettingsPages, end_otadata_trial},
 };
@@ -41,11 +44,14 @@ pub const STATE: Range<u32> = 0x3F_B000..0x3F_F000;
 pub const SETTINGS: Range<u32> = SettingsPages::ESP32.usual..0x40_0000;
 
 /// This memory keeps its content unless the power is off.
+#[used]
 #[unsafe(link_section = ".rtc_fast.persistent")]
-static REGISTERS: Registers = Registers(UnsafeCell::new(MaybeUninit::uninit()));
+static REGISTERS: Registers = Registers(UnsafeCell::new(MaybeUninit::uninit()), CrashMemory::new());
 
-/// Words that the start of the program does not overwrite: those of [`Register`], and the place of a panic.
-struct Registers(UnsafeCell<MaybeUninit<[u32; 7]>>);
+/// Words that the start of the program does not overwrite: those of [`Register`], the place of a panic, and the report of a crash.
+/// All releases have them in this order.
+#[repr(C)]
+struct Registers(UnsafeCell<MaybeUninit<[u32; 7]>>, CrashMemory);
 
 // SAFETY: these chips have one core, and any content is a valid value.
 unsafe impl Sync for Registers {}
@@ -178,6 +184,10 @@ impl Chip for Esp32 {
     fn write_panic(words: [u32; 5]) {
         // SAFETY: the words are in the static.
         unsafe { REGISTERS.panic().write_volatile(words) }
+    }
+
+    fn crash_recorder() -> Option<Recorder> {
+        Some(crash::recorder(&REGISTERS.1))
     }
 
     fn reset() -> ! {

@@ -15,6 +15,7 @@ pub mod w5500;
 use core::ops::Range;
 
 use agent_embedded::{
+    backtrace::{CrashMemory, Recorder},
     core::wire::crc,
     report::Reset,
     update::{Chip, Layout, Register, SettingsArea, SettingsPages},
@@ -40,6 +41,7 @@ pub const SETTINGS: Range<u32> = SettingsPages::RP2040.usual..0x20_0000;
 
 /// Where the processor sees the start of the flash.
 const XIP: u32 = 0x1000_0000;
+const RAM: Range<u32> = 0x2000_0000..0x2004_2000;
 /// Why the whole chip was last reset (RP2040 data sheet 2.8.6), and its bits for the power and for the pin RUN.
 const CHIP_RESET: *const u32 = 0x4006_4008 as _;
 const HAD_POR: u32 = 1 << 8;
@@ -53,6 +55,20 @@ const STARTED: (usize, u32) = (2, u32::from_le_bytes(*b"lict"));
 /// The first of the five scratch registers with the place of a panic. The boot ROM only uses them if register 4 has a magic
 /// number, which is not ASCII.
 const PANIC: usize = 3;
+/// The timer's microseconds, its last alarm, and the register that enables the interrupts of alarms bit by bit (RP2040 data
+/// sheet 2.1.2 and 4.6.5).
+const TIMER_NOW: *const u32 = 0x4005_4028 as _;
+const TIMER_ALARM_3: *mut u32 = 0x4005_401c as _;
+const TIMER_ENABLE_INTERRUPTS: *mut u32 = 0x4005_6038 as _;
+/// The interrupts that reach the first core as its non-maskable interrupt (RP2040 data sheet 2.21.2).
+const NMI_MASK: *mut u32 = 0x4000_4000 as _;
+/// That alarm in both registers.
+const ALARM_3: u32 = 1 << 3;
+
+/// The linker script of `agent-rp2040-build` puts this section at the start of the RAM, so that a report survives a rollback.
+#[used]
+#[unsafe(link_section = ".uninit.crash")]
+static CRASH: CrashMemory = CrashMemory::new();
 
 /// The chip.
 pub struct Rp2040(());
@@ -94,22 +110,51 @@ pub fn random<const N: usize>() -> [u8; N] {
 }
 
 /// The chip's watchdog for a [`Guard`](agent_embedded::Guard). It runs, with its longest timeout of 8 s.
-pub struct RunningWatchdog(Watchdog);
+pub struct RunningWatchdog {
+    watchdog: Watchdog,
+    has_alarm: bool,
+}
 
 impl RunningWatchdog {
     const TIMEOUT: Duration = Duration::from_secs(8);
+    /// The time from a feeding to the alarm.
+    const ALARM_MICROS: u32 = 7_500_000;
 
     /// Starts it.
     pub fn start(watchdog: Peri<'static, WATCHDOG>) -> Self {
         let mut watchdog = Watchdog::new(watchdog);
         watchdog.start(Self::TIMEOUT);
-        RunningWatchdog(watchdog)
+        RunningWatchdog { watchdog, has_alarm: false }
+    }
+
+    /// Starts it, with an alarm half a second before its reset. That takes alarm 3 of the timer, and raises the non-maskable
+    /// interrupt, which also reaches code that hangs in a critical section. Its handler gives the hang a backtrace:
+    ///
+    /// ```ignore
+    /// #[cortex_m_rt::exception]
+    /// unsafe fn NonMaskableInt() -> ! {
+    ///     agent_embedded::crash::hung::<Rp2040>()
+    /// }
+    /// ```
+    pub fn start_with_alarm(watchdog: Peri<'static, WATCHDOG>) -> Self {
+        let mut watchdog = RunningWatchdog { has_alarm: true, ..RunningWatchdog::start(watchdog) };
+        agent_embedded::Watchdog::feed(&mut watchdog);
+        // SAFETY: the registers exist, and embassy uses neither this alarm nor the mask.
+        unsafe {
+            TIMER_ENABLE_INTERRUPTS.write_volatile(ALARM_3);
+            NMI_MASK.write_volatile(ALARM_3);
+        }
+        watchdog
     }
 }
 
 impl agent_embedded::Watchdog for RunningWatchdog {
     fn feed(&mut self) {
-        self.0.feed(Self::TIMEOUT);
+        self.watchdog.feed(Self::TIMEOUT);
+        if self.has_alarm {
+            // SAFETY: the registers exist, and the alarm is ours.
+            unsafe { TIMER_ALARM_3.write_volatile(TIMER_NOW.read_volatile().wrapping_add(Self::ALARM_MICROS)) }
+        }
     }
 }
 
@@ -166,6 +211,17 @@ impl Chip for Rp2040 {
 
     fn write_panic(words: [u32; 5]) {
         (PANIC..).zip(words).for_each(|(register, word)| watchdog().set_scratch(register, word));
+    }
+
+    fn crash_recorder() -> Option<Recorder> {
+        unsafe extern "C" {
+            // Addresses only, from the linker script of `cortex-m-rt`.
+            static __stext: u8;
+            static __etext: u8;
+        }
+        let code = (&raw const __stext).addr() as u32..(&raw const __etext).addr() as u32;
+        // SAFETY: the script aligns the code. The chip has this RAM, which also contains the stack of the second core.
+        Some(unsafe { Recorder::new(&CRASH, code, RAM) })
     }
 
     /// Resets the whole chip. A reset of the processor alone would leave the bus to a radio as it is.
