@@ -22,3 +22,6 @@ _settings_start = ORIGIN(SETTINGS);
 _settings_end = ORIGIN(SETTINGS) + LENGTH(SETTINGS);
 _credentials_start = ORIGIN(CREDENTIALS);
 _credentials_end = ORIGIN(CREDENTIALS) + LENGTH(CREDENTIALS);
+
+/* The report of a crash. All releases have it at this address, so that it survives a rollback. */
+SECTIONS { .crash ORIGIN(RAM) (NOLOAD) : { KEEP(*(.uninit.crash)) } > RAM } INSERT BEFORE .data;

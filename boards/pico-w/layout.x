@@ -13,3 +13,6 @@ _keep_start = ORIGIN(KEEP);
 _keep_end = ORIGIN(KEEP) + LENGTH(KEEP);
 _settings_start = ORIGIN(SETTINGS);
 _settings_end = ORIGIN(SETTINGS) + LENGTH(SETTINGS);
+
+/* The report of a crash. All releases have it at this address, so that it survives a rollback. */
+SECTIONS { .crash ORIGIN(RAM) (NOLOAD) : { KEEP(*(.uninit.crash)) } > RAM } INSERT BEFORE .data;

@@ -13,6 +13,7 @@ use agent_embedded::{
     provision::Wifi,
     report::{BOARD, FIRMWARE},
     update::{self, Ota, OtaMemory, Product},
+    vitals::{self, PaintedStack},
 };
 use agent_esp32::{Esp32, Flash, Station};
 use embassy_executor::Spawner;
@@ -75,8 +76,9 @@ async fn main(spawner: Spawner) {
     esp_rtos::start(TimerGroup::new(chip.TIMG0).timer0, interrupts.software_interrupt0);
     // The start of the radio may hang, so the watchdog runs before.
     let mut watchdog = Rtc::new(chip.LPWR).rwdt;
-    agent_esp32::start_watchdog(&mut watchdog, watchdog::SECONDS.into());
+    agent_esp32::start_watchdog_with_alarm(&mut watchdog, watchdog::SECONDS.into());
     spawner.spawn(guard(watchdog).expect("started once"));
+    spawner.spawn(measure(agent_esp32::paint_stack()).expect("started once"));
     spawner.spawn(led::show(chip.RMT, chip.GPIO8).expect("started once"));
 
     let mut ota = Ota::start(esp, &PRODUCT, OTA.take());
@@ -161,6 +163,17 @@ async fn listen(port: Uart<'static, esp_hal::Async>) -> ! {
     serial::listen(port).await
 }
 
+/// Reports the depth of the stack, and the least free heap.
+#[embassy_executor::task]
+async fn measure(stack: PaintedStack) -> ! {
+    loop {
+        vitals::note_used_stack(stack.deepest());
+        let heap = esp_alloc::HEAP.stats();
+        vitals::note_free_heap(heap.size.saturating_sub(heap.max_usage));
+        Timer::after_secs(30).await;
+    }
+}
+
 /// Feeds the watchdog.
 #[embassy_executor::task]
 async fn guard(mut watchdog: Rwdt) -> ! {
@@ -170,8 +183,7 @@ async fn guard(mut watchdog: Rwdt) -> ! {
     }
 }
 
-/// Logs where the panic was, then restarts, because nobody may be near to press the reset button. esp-hal turns faults of
-/// the processor into panics, whose message has the address.
+/// Keeps the backtrace of a panic or a fault, then restarts, because nobody may be near to press the reset button.
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
     crash::panicked::<Esp32>(info)

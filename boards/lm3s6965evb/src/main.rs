@@ -62,6 +62,8 @@ const PORT_E: Irq = Irq(4);
 const PORT_F: Irq = Irq(30);
 /// Serial port 0: something arrived.
 const UART0: Irq = Irq(5);
+/// The watchdog: it was not fed.
+const WATCHDOG: Irq = Irq(18);
 /// Timer 0 half A: the alarm.
 const TIMER0: Irq = Irq(19);
 /// Ethernet: a frame arrived.
@@ -72,8 +74,12 @@ shared::vectors! { 43;
     TIMER0 => time::on_alarm,
     ETHERNET => on_frame,
     PORT_E => on_edge,
-    PORT_F => on_edge,
+    PORT_F => on_edge;
+    WATCHDOG => cmsdk::on_interrupt::<WATCHDOG_BASE>
 }
+
+/// The registers of the watchdog.
+const WATCHDOG_BASE: usize = 0x4000_0000;
 
 fn on_edge() {
     #[cfg(feature = "buttons")]
@@ -122,8 +128,9 @@ fn own(_spawner: Spawner, _lictor: agent_embedded::Handle) {
 /// Feeds the watchdog.
 #[embassy_executor::task]
 async fn guard() -> ! {
+    WATCHDOG.enable();
     // SAFETY: the address is that of the chip's register map.
-    unsafe { cmsdk::guard::<0x4000_0000, { clock::HZ }>() }.await
+    unsafe { cmsdk::guard::<WATCHDOG_BASE, { clock::HZ }>() }.await
 }
 
 #[cfg(feature = "buttons")]

@@ -65,6 +65,9 @@ const ETHERNET: Irq = Irq(13);
 /// No device uses this line. It runs the executor of everything except TLS.
 const WORK: Irq = Irq(30);
 
+/// The registers of the watchdog.
+const WATCHDOG_BASE: usize = 0x4000_8000;
+
 shared::vectors! { 31;
     UART0 => port::on_interrupt::<Uart0>,
     TIMER0 => time::on_wrap,
@@ -129,12 +132,15 @@ shared::tasks! { agent: LICTOR, network: Ethernet<Controller>, serial: Uart0, fl
 #[embassy_executor::task]
 async fn guard() -> ! {
     // SAFETY: the address is that of the board's register map.
-    unsafe { cmsdk::guard::<0x4000_8000, 25_000_000>() }.await
+    unsafe { cmsdk::guard::<WATCHDOG_BASE, 25_000_000>() }.await
 }
 
-/// The watchdog interrupts after half of its time. It resets the board after the other half, unless it is fed before.
-#[cortex_m_rt::exception]
-unsafe fn NonMaskableInt() {}
+/// The watchdog's interrupt.
+#[unsafe(naked)]
+#[unsafe(export_name = "NonMaskableInt")]
+unsafe extern "C" fn on_watchdog() {
+    core::arch::naked_asm!("b {}", sym cmsdk::on_interrupt::<WATCHDOG_BASE>)
+}
 
 /// Runs TLS, which computes for seconds. Everything else interrupts it.
 #[embassy_executor::task]

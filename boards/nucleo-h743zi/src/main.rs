@@ -13,6 +13,7 @@ use agent_embedded::{
     report::{BOARD, FIRMWARE},
     tls::{self, TlsBuffers},
     update::{self, Ota, OtaMemory, Product},
+    vitals::PaintedStack,
 };
 use embassy_executor::{InterruptExecutor, Spawner};
 use embassy_stm32::{
@@ -38,6 +39,7 @@ use shared::{
 use static_cell::{ConstStaticCell, StaticCell};
 
 mod flash;
+mod hang;
 mod own;
 mod startup;
 mod token;
@@ -88,12 +90,17 @@ type Card = Ethernet<'static, ETH, GenericPhy<Sma<'static, ETH_SMA>>>;
 
 /// Starts everything, and then runs TLS. A handshake takes long to compute, so everything else interrupts it.
 #[embassy_executor::main]
-async fn main(_spawner: Spawner) {
+async fn main(spawner: Spawner) {
     static BUFFERS: ConstStaticCell<TlsBuffers> = ConstStaticCell::new(TlsBuffers::EMPTY);
 
     let mut chip = embassy_stm32::init(clocks());
+    // SAFETY: the firmware has no heap.
+    let painted = unsafe { PaintedStack::paint_cortex_m_rt() };
+    spawner.spawn(thermometer::measure(painted).expect("started once"));
+    let mut core = cortex_m::Peripherals::take().expect("main runs once");
     // Otherwise the processor waits for the flash. The data cache stays off, because Ethernet's DMA would not see through it.
-    cortex_m::Peripherals::take().expect("main runs once").SCB.enable_icache();
+    core.SCB.enable_icache();
+    hang::start(core.SYST);
     let mut generator = Rng::new(chip.RNG.reborrow(), Irqs);
     let [seed, entropy, secret] = [(); 3].map(|()| entropy::draw(|out| generator.fill_bytes(out)));
     drop(generator);
@@ -195,6 +202,7 @@ async fn guard(mut watchdog: IndependentWatchdog<'static, IWDG1>) -> ! {
     loop {
         watchdog::works().await;
         watchdog.pet();
+        hang::note_feeding();
     }
 }
 

@@ -3,6 +3,7 @@
 //! The flash has no free sector for new settings, so the board refuses them.
 
 use agent_embedded::{
+    backtrace::{CrashMemory, Recorder},
     report::Reset,
     update::{Chip, Layout, Register, SettingsArea},
 };
@@ -28,6 +29,11 @@ shared::reg! {
     RTC_BKP5R = 0x5800_4064;
     RTC_BKP6R = 0x5800_4068;
 }
+
+/// layout.x puts this section at the start of the RAM.
+#[used]
+#[unsafe(link_section = ".uninit.crash")]
+static CRASH: CrashMemory = CrashMemory::new();
 
 /// The chip. It owns the flash.
 pub struct Stm32(pub Peri<'static, FLASH>);
@@ -96,6 +102,10 @@ impl Chip for Stm32 {
             register.write(word);
             register.read();
         }
+    }
+
+    fn crash_recorder() -> Option<Recorder> {
+        Some(Recorder::for_cortex_m_rt(&CRASH))
     }
 
     fn reset() -> ! {

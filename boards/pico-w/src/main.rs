@@ -9,12 +9,13 @@ use core::panic::PanicInfo;
 
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
-    Board, Place, crash,
+    Board, Place, Watchdog as _, crash,
     provision::Wifi,
     report::{BOARD, FIRMWARE},
     update::{self, Ota, OtaMemory, Product},
+    vitals::PaintedStack,
 };
-use agent_rp2040::{Flash, Rp2040, random};
+use agent_rp2040::{Flash, Rp2040, RunningWatchdog, random};
 use cyw43::{NetDriver, PowerManagementMode, SpiBus, State};
 use cyw43_pio::{DEFAULT_CLOCK_DIVIDER, PioSpi};
 use embassy_executor::Spawner;
@@ -25,7 +26,6 @@ use embassy_rp::{
     peripherals::{DMA_CH0, PIO0, UART0},
     pio::{self, Pio},
     uart::{self, BufferedUart},
-    watchdog::Watchdog,
 };
 use embassy_time::{Duration, Timer, with_timeout};
 use shared::{
@@ -68,8 +68,6 @@ static OTA: ConstStaticCell<OtaMemory> = ConstStaticCell::new(OtaMemory::new());
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
 
-/// The longest time for which the chip's watchdog can wait.
-const LONGEST: Duration = Duration::from_secs(8);
 /// Time between two feedings.
 const STEP: Duration = Duration::from_secs(2);
 
@@ -81,9 +79,10 @@ async fn main(spawner: Spawner) {
 
     let chip = embassy_rp::init(Default::default());
     // The radio's driver waits for the radio without end, and lets no other task run. So the watchdog runs before.
-    let mut watchdog = Watchdog::new(chip.WATCHDOG);
-    watchdog.start(LONGEST);
-    spawner.spawn(guard(watchdog).expect("started once"));
+    spawner.spawn(guard(RunningWatchdog::start_with_alarm(chip.WATCHDOG)).expect("started once"));
+    // SAFETY: the firmware has no heap.
+    let painted = unsafe { PaintedStack::paint_cortex_m_rt() };
+    spawner.spawn(thermometer::measure(painted).expect("started once"));
     let mut ota = Ota::start(Rp2040::new(chip.FLASH), &PRODUCT, OTA.take());
     let reset = ota.reset_cause();
 
@@ -182,7 +181,7 @@ async fn listen(port: BufferedUart) -> ! {
 /// Feeds the watchdog. The application reports more rarely than the chip's watchdog needs it, so each report is worth
 /// several feedings.
 #[embassy_executor::task]
-async fn guard(mut watchdog: Watchdog) -> ! {
+async fn guard(mut watchdog: RunningWatchdog) -> ! {
     const WORTH: u64 = watchdog::SECONDS as u64 / STEP.as_secs();
     let mut left = WORTH;
     loop {
@@ -191,7 +190,7 @@ async fn guard(mut watchdog: Watchdog) -> ! {
             Err(_) => left.saturating_sub(1),
         };
         if left > 0 {
-            watchdog.feed(LONGEST);
+            watchdog.feed();
         }
     }
 }
@@ -213,4 +212,10 @@ fn panic(info: &PanicInfo<'_>) -> ! {
 #[cortex_m_rt::exception]
 unsafe fn HardFault(frame: &cortex_m_rt::ExceptionFrame) -> ! {
     crash::faulted::<Rp2040>(frame.pc(), frame.lr(), log_ring())
+}
+
+/// Keeps the backtrace of a hang, just before the watchdog restarts the board.
+#[cortex_m_rt::exception]
+unsafe fn NonMaskableInt() -> ! {
+    crash::hung::<Rp2040>()
 }

@@ -2,12 +2,13 @@
 
 use agent_embedded::{
     provision::Wifi,
+    vitals,
     wifi::{self, Radio, SetNetwork},
 };
 use cyw43::{Control, JoinAuth, JoinError, JoinOptions};
 use embassy_time::{Duration, Timer, with_timeout};
 use shared::{
-    metered, radio,
+    radio,
     thermometer::{STATUS_LED, Stack},
 };
 
@@ -55,7 +56,7 @@ impl Station {
         let is_joined = with_timeout(LOOK, radio::next_packet()).await.is_ok() && self.stack.is_link_up();
         if is_joined {
             self.dbm = self.control.get_rssi().await;
-            metered::heard_at(self.dbm);
+            vitals::set_signal(self.dbm);
         }
         is_joined
     }

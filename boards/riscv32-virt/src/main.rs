@@ -22,7 +22,6 @@ use shared::{
 use static_cell::ConstStaticCell;
 
 mod net;
-mod stack;
 mod time;
 mod trap;
 mod uart;
@@ -46,7 +45,7 @@ const CONTROLS: Controls = Controls { reset: trap::reset, led: None };
 
 #[riscv_rt::entry]
 fn main() -> ! {
-    stack::paint();
+    shared::crashes::paint_stack();
     time::start();
     uart::start();
     idle::run(start)

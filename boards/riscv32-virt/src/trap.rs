@@ -1,5 +1,7 @@
 //! Interrupts of devices, faults, and the reset.
 
+use agent_embedded::backtrace::{Cause, Registers};
+use riscv::register::{mcause, mepc, mtval};
 use shared::{port, reg, reg::Reg};
 
 use crate::{net, uart};
@@ -46,7 +48,12 @@ fn on_interrupt() {
 #[unsafe(export_name = "ExceptionHandler")]
 fn on_fault(frame: &riscv_rt::TrapFrame) -> ! {
     riscv::interrupt::disable();
-    shared::log::faulted(riscv::register::mepc::read() as u32, frame.ra as u32, reset)
+    let mut at = Registers::default();
+    (at.pc, at.lr) = (mepc::read() as u32, frame.ra as u32);
+    // The entry has pushed this frame and nothing else.
+    at.sp = core::ptr::from_ref(frame).wrapping_add(1).addr() as u32;
+    let cause = Cause::RiscV { cause: mcause::read().bits() as u32, value: mtval::read() as u32 };
+    shared::log::faulted(cause, at, reset)
 }
 
 /// Restarts the machine.

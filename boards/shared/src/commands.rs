@@ -40,6 +40,7 @@ pub(crate) fn take(line: &str) -> bool {
         "leave" => BoardCommand::Leave,
         "hang" => return hang(),
         "panic" => panic!("as the serial port asked"),
+        "fault" => fault(),
         _ => return false,
     });
     true
@@ -55,6 +56,21 @@ fn hang() -> bool {
     log!(warn, "hangs until the watchdog restarts it");
     loop {
         core::hint::spin_loop();
+    }
+}
+
+/// Runs an undefined instruction, so that a user can see what the board reports about a fault.
+#[inline(never)]
+fn fault() -> ! {
+    #[cfg(target_arch = "arm")]
+    // SAFETY: the handler of faults does not return.
+    unsafe {
+        core::arch::asm!("udf #0", options(noreturn, nomem, nostack))
+    }
+    #[cfg(target_arch = "riscv32")]
+    // SAFETY: as above.
+    unsafe {
+        core::arch::asm!("unimp", options(noreturn, nomem, nostack))
     }
 }
 

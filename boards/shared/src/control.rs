@@ -28,7 +28,7 @@ pub struct Controls {
     pub led: Option<fn(bool)>,
 }
 
-/// Carries out requests from now on, and reports the reason of this start if the last run has noted it.
+/// Carries out requests from now on, and reports the reason of this start and a crash if the last run has noted them.
 ///
 /// # Panics
 /// When called twice.
@@ -40,13 +40,13 @@ pub fn start(spawner: Spawner, lictor: Handle, controls: &'static Controls) {
         _ => {}
     }
     NOTE.store(0, Relaxed);
+    lictor.report_crash(&crate::crashes::MEMORY);
     #[cfg(feature = "logs")]
     lictor.use_log_ring(crate::log::log_ring());
     spawner.spawn(obey(lictor, controls).expect("started once"));
 }
 
 /// Notes for the next start that this run ends with a panic or a fault.
-#[cfg(any(not(feature = "semihosting"), feature = "logs"))]
 pub(crate) fn note_panic() {
     NOTE.store(PANICKED, Relaxed);
 }

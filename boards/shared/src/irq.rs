@@ -1,5 +1,6 @@
 //! Interrupt lines of a Cortex-M, and its faults.
 
+use agent_embedded::backtrace::{Registers, cortex_m_fault};
 use cortex_m::{
     interrupt::InterruptNumber,
     peripheral::{NVIC, SCB},
@@ -25,10 +26,10 @@ impl Irq {
 }
 
 /// `vectors! { 43; UART0 => uart::on_interrupt, … }` defines the vector table of 43 interrupt lines, which follows that
-/// of the core.
+/// of the core. A handler at the end, as in `…; WATCHDOG => entry`, is in the table itself, without a function around it.
 #[macro_export]
 macro_rules! vectors {
-    ($count:literal; $($line:path => $handler:path),* $(,)?) => {
+    ($count:literal; $($line:path => $handler:path),* $(,)? $(; $bare_line:path => $entry:path)?) => {
         #[unsafe(link_section = ".vector_table.interrupts")]
         #[unsafe(no_mangle)]
         static __INTERRUPTS: [unsafe extern "C" fn(); $count] = {
@@ -42,6 +43,7 @@ macro_rules! vectors {
                 }
                 table[$line.0 as usize] = handle;
             })*
+            $(table[$bare_line.0 as usize] = $entry;)?
             table
         };
     };
@@ -56,5 +58,7 @@ fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
 /// Handles a fault of the core: logs where the program was, then ends like a panic.
 #[cortex_m_rt::exception]
 unsafe fn HardFault(frame: &cortex_m_rt::ExceptionFrame) -> ! {
-    crate::log::faulted(frame.pc(), frame.lr(), SCB::sys_reset)
+    // SAFETY: an `ExceptionFrame` is the eight words that the processor has pushed.
+    let words = unsafe { &*core::ptr::from_ref(frame).cast() };
+    crate::log::faulted(cortex_m_fault(), Registers::of_exception(words), SCB::sys_reset)
 }

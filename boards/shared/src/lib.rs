@@ -4,14 +4,16 @@
 //! - [`settings`], [`serial`], [`entropy`], [`store`]: its settings, its sensor's values, its seed and its saved state
 //! - `updates`: new firmware and settings over the network
 //! - [`log`](mod@log), [`events`]: log lines; [`watchdog`]: when it is fed; `radio`: Wi-Fi
-//! - for chips without a HAL: `tasks!`; `control`, restart and identify; `idle`, the executor's loop; `time`, the clock; `eth`, the network card;
-//!   `port`, the serial port; `irq`, interrupts and faults of Cortex-M; [`reg`](mod@reg), registers
+//! - for chips without a HAL: `tasks!`; `control`, restart and identify; `crashes`, their reports; `idle`, the executor's loop;
+//!   `time`, the clock; `eth`, the network card; `port`, the serial port; `irq`, interrupts and faults of Cortex-M; [`reg`](mod@reg), registers
 #![no_std]
 
 #[cfg(feature = "words")]
 pub mod commands;
 #[cfg(feature = "bare")]
 pub mod control;
+#[cfg(feature = "bare")]
+pub mod crashes;
 pub mod entropy;
 #[cfg(feature = "bare")]
 pub mod eth;

@@ -1,7 +1,11 @@
-//! Replaces `metered` without the feature `usage`: the board's own check then only says that the board runs.
+//! Replaces `metered` without the feature `usage`: the board's own check then only has its vitals.
 
-use agent_core::checks::Health;
-use agent_embedded::{Handle, Paced, Text, report::Reset};
+use agent_core::{agent::CommandError, checks::Health};
+use agent_embedded::{
+    Handle, Paced,
+    report::{CHECK, Reset},
+    vitals,
+};
 
 /// A network card whose traffic is not counted.
 pub type Metered<D> = Paced<D>;
@@ -12,6 +16,6 @@ pub(crate) fn wrap<D>(ethernet: D) -> Paced<D> {
 
 pub(crate) fn begin(_lictor: Handle) {}
 
-pub(crate) fn report(_lictor: Handle, _reset: Reset, _low_bandwidth: bool, _output: &mut Text) -> Health {
-    Health::Passing
+pub(crate) fn report(lictor: Handle, _reset: Reset, _low_bandwidth: bool) -> Result<(), CommandError> {
+    lictor.report(CHECK, Health::Passing, vitals::words().as_str().trim_ascii_start())
 }

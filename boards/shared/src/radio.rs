@@ -15,7 +15,7 @@ pub(crate) static DEAF: Signal<CriticalSectionRawMutex, ()> = Signal::new();
 
 /// Joins the network that leads to a server, and joins again whenever that may help.
 pub async fn stay_connected(radio: &mut impl SetNetwork, networks: [Wifi<'static>; 2]) -> ! {
-    wifi::stay_connected_to(radio, networks, async || DEAF.wait().await, metered::heard_at).await
+    wifi::stay_connected_to(radio, networks, async || DEAF.wait().await, |_dbm| ()).await
 }
 
 static ARRIVED: Signal<CriticalSectionRawMutex, ()> = Signal::new();

@@ -14,6 +14,7 @@ use agent_embedded::{
     Answer, Board, Handle, Limits, Liveness, Place, Probe, Probes, SOCKETS, StatusLed, Text,
     provision::Settings,
     report::{self, Reset, StartReason},
+    vitals::{self, PaintedStack},
     wifi,
 };
 use embassy_executor::Spawner;
@@ -127,6 +128,8 @@ pub async fn run<M: Memory, F: NorFlash>(
         // A cable may be unplugged for months, and a restart would not help.
         if cfg!(not(feature = "radio")) || Instant::MIN.elapsed() < wifi::address_timeout(start.reset) {
             watchdog::feed();
+        } else {
+            watchdog::starve();
         }
     }
     let mut keeper = StateKeeper::none();
@@ -227,6 +230,15 @@ async fn agent(runner: agent_embedded::Runner) {
     agent_embedded::init_in_place(pin!(None), || runner.run(&mut host)).await
 }
 
+/// Reports the depth of the stack. Boards without a HAL need no task for that.
+#[embassy_executor::task]
+pub async fn measure(stack: PaintedStack) -> ! {
+    loop {
+        vitals::note_used_stack(stack.deepest());
+        Timer::after_secs(30).await;
+    }
+}
+
 fn celsius(tenths: i32) -> rpc::Text<24> {
     let mut text = rpc::Text::new(if tenths < 0 { "-" } else { "" });
     text.push_number((tenths.unsigned_abs() / 10).into());
@@ -247,14 +259,16 @@ async fn work(lictor: Handle, stack: Stack, reset: Reset, low_bandwidth: bool) {
         crate::faults::obey();
         if liveness.is_alive(lictor, stack.is_link_up()) {
             watchdog::feed();
+        } else {
+            watchdog::starve();
         }
         #[cfg(feature = "radio")]
         if liveness.needs_network_reset(lictor) {
             crate::radio::DEAF.signal(());
         }
-        let mut output = Text::new();
-        let health = metered::report(lictor, reset, low_bandwidth, &mut output);
-        if lictor.report(LOOP.id, health, &output).is_err() {
+        #[cfg(feature = "bare")]
+        vitals::note_used_stack(crate::crashes::deepest_stack());
+        if metered::report(lictor, reset, low_bandwidth).is_err() {
             log!(warn, "the board's check is not registered");
         }
         // Whoever sets up the board looks at its LED.

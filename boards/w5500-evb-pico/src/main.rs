@@ -17,6 +17,7 @@ use agent_embedded::{
     identity::SavedState,
     persist::StateStore,
     report::{self, BOARD, FIRMWARE, Reset},
+    vitals::{self, PaintedStack},
 };
 use agent_rp2040::{
     Flash, PolledPin, Rp2040, RunningWatchdog, random,
@@ -107,7 +108,10 @@ async fn main(spawner: Spawner) {
 
     let chip = embassy_rp::init(Default::default());
     // Lictor: resets the board if anything below hangs.
-    let mut guard = Guard::new(RunningWatchdog::start(chip.WATCHDOG));
+    let mut guard = Guard::new(RunningWatchdog::start_with_alarm(chip.WATCHDOG));
+    // SAFETY: the firmware has no heap.
+    let painted = unsafe { PaintedStack::paint_cortex_m_rt() };
+    spawner.spawn(measure(painted).expect("started once"));
     spawner.spawn(show(Output::new(chip.PIN_25, Level::Low)).expect("started once"));
     // end
     let mut rp2040 = Rp2040::new(chip.FLASH);
@@ -260,6 +264,15 @@ async fn look(lictor: Handle, stack: embassy_net::Stack<'static>) -> ! {
     }
 }
 
+/// Reports the depth of the stack.
+#[embassy_executor::task]
+async fn measure(stack: PaintedStack) -> ! {
+    loop {
+        vitals::note_used_stack(stack.deepest());
+        Timer::after_secs(30).await;
+    }
+}
+
 /// Lets the LED flash after `lictor device identify`.
 #[embassy_executor::task]
 async fn identify(lictor: Handle) -> ! {
@@ -305,4 +318,10 @@ fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
 #[cortex_m_rt::exception]
 unsafe fn HardFault(frame: &cortex_m_rt::ExceptionFrame) -> ! {
     crash::faulted::<Rp2040>(frame.pc(), frame.lr(), log_ring())
+}
+
+/// Keeps the backtrace of a hang, just before the watchdog restarts the board.
+#[cortex_m_rt::exception]
+unsafe fn NonMaskableInt() -> ! {
+    crash::hung::<Rp2040>()
 }

@@ -5,12 +5,14 @@ use agent_embedded::{
     provision::{MoreSettings, Settings, Wifi},
     report::Reset,
     update::Panic,
+    vitals::{self, PaintedStack},
 };
 use agent_esp32::Station;
 pub use agent_esp32::{Esp32 as Chip, Flash, STATE};
 use embassy_executor::Spawner;
 use embassy_net::{Stack, StackResources};
 use embassy_sync::{blocking_mutex::raw::CriticalSectionRawMutex, signal::Signal};
+use embassy_time::Timer;
 use esp_hal::{
     gpio::{Input, InputConfig, Pull},
     interrupt::software::SoftwareInterruptControl,
@@ -52,7 +54,7 @@ pub struct Card {
 }
 
 /// Starts the chip and its watchdog.
-pub fn start() -> Parts {
+pub fn start(spawner: Spawner) -> Parts {
     let chip = Chip::start();
     let p = esp_hal::init(Default::default());
     // The heap is for the radio's library. It consists of the RAM that only the boot loader has used, and 36 KB more.
@@ -60,7 +62,8 @@ pub fn start() -> Parts {
     esp_alloc::heap_allocator!(size: 36 * 1024);
     esp_rtos::start(TimerGroup::new(p.TIMG0).timer0, SoftwareInterruptControl::new(p.SW_INTERRUPT).software_interrupt0);
     let mut watchdog = Rtc::new(p.LPWR).rwdt;
-    agent_esp32::start_watchdog(&mut watchdog, 30);
+    agent_esp32::start_watchdog_with_alarm(&mut watchdog, 30);
+    spawner.spawn(measure(agent_esp32::paint_stack()).expect("started once"));
     // On a XIAO ESP32-C6, add `agent_esp32::use_xiao_antenna(p.GPIO3, p.GPIO14)`, or the radio only reaches a few metres.
     let door = Input::new(p.GPIO1, InputConfig::default().with_pull(Pull::Up));
     Parts { chip, guard: Guard::for_wifi(Watchdog(watchdog)), network: Network(p.WIFI), door }
@@ -108,6 +111,18 @@ async fn network(mut runner: embassy_net::Runner<'static, Paced<Interface<'stati
     runner.run().await
 }
 
+/// Reports the depth of the stack and the least free heap as readings. The signal is one already.
+#[embassy_executor::task]
+async fn measure(stack: PaintedStack) -> ! {
+    loop {
+        vitals::note_used_stack(stack.deepest());
+        let heap = esp_alloc::HEAP.stats();
+        vitals::note_free_heap(heap.size.saturating_sub(heap.max_usage));
+        // With a battery, add `vitals::set_battery(percent)`.
+        Timer::after_secs(30).await;
+    }
+}
+
 impl agent_embedded::Watchdog for Watchdog {
     fn feed(&mut self) {
         self.0.feed();
@@ -128,7 +143,8 @@ pub async fn watch(
     guard.run(lictor, stack, reset, panic, async || REJOIN.signal(())).await
 }
 
-/// Restarts the board, which then reports the place of the panic. If that happens again and again, the previous release returns.
+/// Restarts the board, which then reports the backtrace of the panic or fault. If that happens again and again, the previous release
+/// returns.
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
     crash::panicked::<Chip>(info)

@@ -41,7 +41,7 @@ static SETTINGS: StaticCell<Settings<'static>> = StaticCell::new();
 #[esp_rtos::main]
 async fn main(spawner: Spawner) {
     // This must stay the first line: if a new release crashes before it, the old one never returns.
-    let board::Parts { chip, mut guard, network, door } = board::start();
+    let board::Parts { chip, mut guard, network, door } = board::start(spawner);
     let mut ota = Ota::start(chip, &PRODUCT, OTA.take());
     let settings = match ota.settings() {
         Ok(settings) => &*SETTINGS.init(settings),

@@ -1,7 +1,11 @@
 //! The hardware: a W5500-EVB-Pico, or a Raspberry Pi Pico with a W5500 at the same pins.
 
 use agent_embedded::{
-    Guard, Handle, Paced, SOCKETS, StatusLed, crash, provision::Settings, report::Reset, update::Panic,
+    Guard, Handle, Paced, SOCKETS, StatusLed, crash,
+    provision::Settings,
+    report::Reset,
+    update::Panic,
+    vitals::{self, PaintedStack},
 };
 pub use agent_rp2040::{Flash, Rp2040 as Chip, STATE, random};
 use agent_rp2040::{
@@ -57,9 +61,12 @@ pub struct Card {
 }
 
 /// Starts the chip and its watchdog.
-pub fn start() -> Parts {
+pub fn start(spawner: Spawner) -> Parts {
     let p = embassy_rp::init(Default::default());
-    let guard = Guard::new(Watchdog::start(p.WATCHDOG));
+    let guard = Guard::new(Watchdog::start_with_alarm(p.WATCHDOG));
+    // SAFETY: the firmware has no heap.
+    let painted = unsafe { PaintedStack::paint_cortex_m_rt() };
+    spawner.spawn(measure(painted).expect("started once"));
     let mut chip = Chip::new(p.FLASH);
     let mut config = spi::Config::default();
     config.frequency = SPI_HZ;
@@ -120,6 +127,16 @@ pub async fn watch(
         .await
 }
 
+/// Reports the depth of the stack as a reading.
+#[embassy_executor::task]
+async fn measure(stack: PaintedStack) -> ! {
+    loop {
+        vitals::note_used_stack(stack.deepest());
+        // With a battery, add `vitals::set_battery(percent)`.
+        Timer::after_secs(30).await;
+    }
+}
+
 /// Shows on the LED whether the board is a member, and lets it flash after `lictor device identify`.
 #[embassy_executor::task]
 pub async fn show(mut led: Output<'static>, lictor: Handle, stack: Stack<'static>) {
@@ -133,7 +150,7 @@ pub async fn show(mut led: Output<'static>, lictor: Handle, stack: Stack<'static
     join3(update, STATUS_LED.identify(lictor), STATUS_LED.show(|is_lit| led.set_level(is_lit.into()))).await;
 }
 
-/// Restarts the board, which then reports the place of the panic. If that happens again and again, the previous release returns.
+/// Restarts the board, which then reports the backtrace of the panic. If that happens again and again, the previous release returns.
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
     crash::panicked::<Chip>(info)
@@ -143,4 +160,10 @@ fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
 #[cortex_m_rt::exception]
 unsafe fn HardFault(frame: &cortex_m_rt::ExceptionFrame) -> ! {
     crash::faulted::<Chip>(frame.pc(), frame.lr(), log_ring())
+}
+
+/// Keeps the backtrace of a hang, just before the watchdog restarts the board.
+#[cortex_m_rt::exception]
+unsafe fn NonMaskableInt() -> ! {
+    crash::hung::<Chip>()
 }

@@ -39,7 +39,7 @@ static SETTINGS: StaticCell<Settings<'static>> = StaticCell::new();
 
 #[embassy_executor::main]
 async fn main(spawner: Spawner) {
-    let board::Parts { chip, mut guard, network, led, door } = board::start();
+    let board::Parts { chip, mut guard, network, led, door } = board::start(spawner);
     let mut ota = Ota::start(chip, &PRODUCT, OTA.take());
     let settings = match ota.settings() {
         Ok(settings) => &*SETTINGS.init(settings),

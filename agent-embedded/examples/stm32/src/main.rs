@@ -9,8 +9,13 @@ use core::fmt::Write as _;
 
 use agent_core::{agent::Command, checks::Health, local::CheckDef, local::ServiceDef, time::Duration};
 use agent_embedded::{
-    Board, Level, Paced, Place, Probes, SOCKETS, Text, crash,
+    Board, Level, Paced, Place, Probes, SOCKETS, Text,
+    backtrace::{Cause, CrashMemory, Recorder, Registers, cortex_m_fault},
+    crash,
     provision::{Ports, Settings},
+    report,
+    update::Panic,
+    vitals::{self, PaintedStack},
 };
 use embassy_executor::Spawner;
 use embassy_net::StackResources;
@@ -29,6 +34,11 @@ bind_interrupts!(struct Irqs {
 // Log lines go to a debug probe, and the latest ones stay in RAM for `lictor device logs`.
 agent_embedded::log_ring! { bytes: 4096, section: ".uninit.log", code: __stext..__etext, output: rtt }
 
+/// The report of a crash stays here until a server has it.
+#[used]
+#[unsafe(link_section = ".uninit.crash")]
+static CRASH: CrashMemory = CrashMemory::new();
+
 type Card = Ethernet<'static, ETH, GenericPhy<Sma<'static, ETH_SMA>>>;
 
 /// The name of the board in the cluster, and a server.
@@ -46,6 +56,8 @@ const SERVICE: ServiceDef<'static> = ServiceDef {
     checks: &[CheckDef::host("door", 0, Duration::from_secs(1)), CheckDef::host("day", 1, Duration::from_secs(10))],
     ..ServiceDef::new("door", 80)
 };
+/// The board's own check, whose output has its readings.
+const BOARD: CheckDef<'static> = CheckDef::host(report::CHECK, 2, Duration::from_secs(30));
 
 agent_core::lictor_memory! {
     struct Memory { members: 32, services: 2, checks: 4, connections: 2, queries: 1 }
@@ -65,6 +77,8 @@ async fn main(spawner: Spawner) {
             (0x5100_8108 as *mut u32).write_volatile(1);
         }
     }
+    // SAFETY: the firmware has no heap.
+    let painted = unsafe { PaintedStack::paint_cortex_m_rt() };
     // The random number generator needs one of these clocks, and the Ethernet pins the other.
     let mut config = embassy_stm32::Config::default();
     (config.rcc.hsi48, config.rcc.csi) = (Some(Default::default()), true);
@@ -97,7 +111,9 @@ async fn main(spawner: Spawner) {
         agent_embedded::start(LICTOR.take(), stack, settings, &board).expect("an address and a name");
     lictor.use_channel(Some(&entropy), TOKEN.is_some());
     lictor.use_log_ring(log_ring());
+    lictor.report_crash(&CRASH);
     lictor.command(Command::Register(&SERVICE)).expect("there is room for two");
+    lictor.command(Command::RegisterCheck(&BOARD)).expect("there is room for four");
 
     // The blue button connects this pin with the supply.
     let mut door = Level::low(Input::new(chip.PC13, Pull::None));
@@ -107,7 +123,12 @@ async fn main(spawner: Spawner) {
         let _ = write!(output, "runs for {hours} hours");
         if hours < 24 { Health::Passing } else { Health::Critical }
     };
-    runner.run(&mut Probes::new(&mut [&mut door, &mut day])).await
+    let mut readings = |output: &mut Text| {
+        vitals::note_used_stack(painted.deepest());
+        let _ = output.push_str(vitals::words().as_str().trim_ascii_start());
+        Health::Passing
+    };
+    runner.run(&mut Probes::new(&mut [&mut door, &mut day, &mut readings])).await
 }
 
 #[embassy_executor::task]
@@ -115,10 +136,12 @@ async fn network(mut runner: embassy_net::Runner<'static, Paced<Card>>) -> ! {
     runner.run().await
 }
 
-/// Logs the panic, and restarts the board.
+/// Keeps the backtrace of a panic, logs it, and restarts the board.
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
     cortex_m::interrupt::disable();
+    let place = info.location().map_or([0; 5], |place| Panic::new(place.file(), place.line()).encode());
+    Recorder::for_cortex_m_rt(&CRASH).walk(Cause::Panic(place), Registers::here());
     crash::log_panic(info);
     cortex_m::peripheral::SCB::sys_reset()
 }
@@ -126,6 +149,8 @@ fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
 /// Does the same for a fault of the processor.
 #[cortex_m_rt::exception]
 unsafe fn HardFault(frame: &cortex_m_rt::ExceptionFrame) -> ! {
+    let recorder = Recorder::for_cortex_m_rt(&CRASH);
+    recorder.walk(cortex_m_fault(), recorder.interrupted().unwrap_or_default());
     crash::log_fault(frame.pc(), frame.lr(), Some(log_ring()));
     cortex_m::peripheral::SCB::sys_reset()
 }
