@@ -132,6 +132,13 @@ impl Crash {
         core::array::from_fn(|index| words[index / 4].to_le_bytes()[index % 4])
     }
 
+    /// The same without its ID and its count. They are equal for crashes with the same firmware, cause and backtrace.
+    pub fn content_bytes(&self) -> [u8; BYTES] {
+        let mut content = self.clone();
+        content.0[ID_AND_COUNT] = 1;
+        content.to_bytes()
+    }
+
     /// Tells it from the board's other reports. A board may send one again, also with a higher [count](Crash::count).
     pub fn id(&self) -> u32 {
         self.0[ID_AND_COUNT] >> 8
@@ -140,11 +147,6 @@ impl Crash {
     /// How often the firmware has crashed at this place before a server had the report, up to 255.
     pub fn count(&self) -> u8 {
         (self.0[ID_AND_COUNT] as u8).max(1)
-    }
-
-    /// Whether both have the same firmware, cause and backtrace.
-    pub fn has_content_of(&self, other: &Crash) -> bool {
-        self.0[HEAD..] == other.0[HEAD..]
     }
 
     /// Why the firmware has crashed.

@@ -18,6 +18,7 @@ const LATER = {
   board: () => import('./later/board.js'),
   boards: () => import('./later/boards.js'),
   bulk: () => import('./later/bulk.js'),
+  crashes: () => import('./later/crashes.js'),
   devices: () => import('./later/devices.js'),
   folder: () => import('./later/folder.js'),
   history: () => import('./later/history.js'),

@@ -66,6 +66,8 @@ impl Feature {
     pub const WHOLE_GAPS: Self = Feature::since("whole gaps in the history", V0_4);
     /// The leader checks watched hosts, and all servers hide the secrets of those checks.
     pub const WATCHED_HOSTS: Self = Feature::since("watched hosts", V0_4);
+    /// The leader stores the crash reports of boards, and a server lists them.
+    pub const CRASH_REPORTS: Self = Feature::since("crash reports", V0_5);
     /// A server sends a test alert for another one, and says whether it has the same receiver.
     pub const ALERT_CALLS: Self = Feature::since("tests and comparisons of receivers", V0_5);
     /// A request can end the loss of a service.

@@ -1,10 +1,14 @@
-//! Decodes what a board logs with defmt.
+//! Decodes what a board logs with defmt, and its backtraces.
 //!
-//! - `lictor-defmt ELF ITEM…` prints one line for each item: `frame=HEX` or `address=HEX`. `lictor device logs` runs this.
+//! - `lictor-defmt ELF ITEM…` prints one line for each item: `frame=HEX`, `address=HEX`, or `backtrace=REPORT`, whose line is
+//!   JSON. `lictor device logs` and `crashes` run this.
 //! - `lictor-defmt ELF` decodes the stream on standard input, as a serial port or an emulator delivers it.
 //!
 //! It is a separate program, and must not be built in one run of cargo with `lictor`. Its decoder enables features for all
 //! crates of a build that change their results: `arbitrary_precision` of serde_json, `large-dates` of time, and all of regex.
+
+mod source;
+mod unwind;
 
 use std::{
     error::Error,
@@ -12,17 +16,18 @@ use std::{
     process::ExitCode,
 };
 
-use addr2line::{
-    Context,
-    gimli::{Dwarf, EndianSlice, LittleEndian},
-};
 use defmt_decoder::{DecodeError, Table};
-use object::{Object as _, ObjectSection as _};
+use serde_json::{Value, json};
+
+use crate::{
+    source::{Function, Source},
+    unwind::{Report, Tables},
+};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
-type DebugInfo<'a> = Context<EndianSlice<'a, LittleEndian>>;
 
-const USAGE: &str = "usage: lictor-defmt ELF [frame=HEX | address=HEX]...\n`lictor device logs` runs this program";
+const USAGE: &str = "usage: lictor-defmt ELF [frame=HEX | address=HEX | backtrace=REPORT]...\n\
+                     `lictor device logs` and `crashes` run this program";
 const MALFORMED: &str = "-- a line that does not decode --";
 
 fn main() -> ExitCode {
@@ -44,18 +49,23 @@ fn run() -> Result<()> {
     if args.len() == 0 {
         return decode_stream(table.as_ref());
     }
-    let table = table.ok_or_else(|| failed(&"it has no section .defmt: give the ELF file before it was stripped"))?;
-    let debug_info = debug_info(&elf);
+    let no_table = || failed(&"it has no section .defmt: give the ELF file before it was stripped");
+    let file = object::File::parse(&*elf).map_err(|error| failed(&error))?;
+    let (source, tables) = (Source::new(&file), Tables::new(&file));
     for item in args {
         let line = match item.to_str().and_then(|item| item.split_once('=')) {
-            Some(("frame", digits)) => match table.decode(&from_hex(digits).ok_or(USAGE)?) {
-                Ok((frame, _)) => frame.display(false).to_string(),
-                Err(_) => MALFORMED.to_owned(),
-            },
+            Some(("frame", digits)) => {
+                match table.as_ref().ok_or_else(no_table)?.decode(&from_hex(digits).ok_or(USAGE)?) {
+                    Ok((frame, _)) => frame.display(false).to_string(),
+                    Err(_) => MALFORMED.to_owned(),
+                }
+            }
             Some(("address", digits)) => {
                 let address = u64::from_str_radix(digits, 16)?;
-                let place = debug_info.as_ref().and_then(|info| place(info, address));
-                format!("    at {} ({address:#x})", place.as_deref().unwrap_or("an unknown line"))
+                format!("    at {} ({address:#x})", source.place(address).as_deref().unwrap_or("an unknown line"))
+            }
+            Some(("backtrace", report)) => {
+                backtrace(&Report::parse(report).ok_or(USAGE)?, &source, &tables).to_string()
             }
             _ => return Err(USAGE.into()),
         };
@@ -94,23 +104,20 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
     (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
 }
 
-fn debug_info(elf: &[u8]) -> Option<DebugInfo<'_>> {
-    let file = object::File::parse(elf).ok()?;
-    let section = |name| file.section_by_name(name).and_then(|section| section.data().ok()).unwrap_or_default();
-    let dwarf = Dwarf::load(|id| Ok::<_, ()>(EndianSlice::new(section(id.name()), LittleEndian)));
-    Context::from_dwarf(dwarf.ok()?).ok()
-}
-
-/// Returns the file and line of an address. Of inlined functions, it takes the innermost one outside of Rust's own library,
-/// which is the one that has called `panic!` or `unwrap`.
-fn place(info: &DebugInfo<'_>, address: u64) -> Option<String> {
-    let (mut frames, mut found) = (info.find_frames(address).skip_all_loads().ok()?, None);
-    while let Some(frame) = frames.next().ok()? {
-        let Some((file, line)) = frame.location.and_then(|it| Some((it.file?, it.line))) else { continue };
-        found = Some(line.map_or_else(|| file.to_owned(), |line| format!("{file}:{line}")));
-        if !file.replace('\\', "/").contains("/library/core/") {
-            break;
+/// Returns a list with one object for each function, the innermost first.
+fn backtrace(report: &Report, source: &Source<'_>, tables: &Tables<'_>) -> Value {
+    let callers = unwind::callers(report, |address| tables.code_at(address));
+    let callers = callers.iter().map(|it| (it.address & !1, unwind::call_before(it.address), it.is_guess));
+    let mut frames = Vec::new();
+    for (address, instruction, is_guess) in [(report.pc, report.pc, false)].into_iter().chain(callers) {
+        let functions = source.functions(instruction.into());
+        let inlined = functions.len() - 1;
+        for (index, Function { name, file, line }) in functions.into_iter().enumerate() {
+            frames.push(json!({
+                "Address": address, "Function": name, "File": file, "Line": line,
+                "IsInlined": index < inlined, "IsGuess": is_guess,
+            }));
         }
     }
-    found
+    frames.into()
 }

@@ -14,6 +14,7 @@ mod awaited;
 pub mod backups;
 pub mod board_acls;
 mod counts;
+pub mod crashes;
 mod day;
 mod delivery;
 mod denied;

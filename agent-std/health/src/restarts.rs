@@ -88,6 +88,19 @@ impl<'a> Start<'a> {
     }
 }
 
+/// What follows the reason in the history, if the servers have not seen each start. It is stored.
+const SEVERAL: &str = " (the last of ";
+
+/// Returns the cause of a restart for the history. `count` is the number of starts since the last one that it has.
+pub fn cause(reason: &str, count: u64) -> String {
+    if count <= 1 { reason.to_owned() } else { format!("{reason}{SEVERAL}{count} restarts)") }
+}
+
+/// Returns the reason in a [`cause`].
+pub fn reason_in(cause: &str) -> &str {
+    cause.rsplit_once(SEVERAL).map_or(cause, |(reason, _)| reason)
+}
+
 /// Returns the names and values in the `output` of a board's report. If that lacks the reason of the last reset, it comes from
 /// the board's start.
 pub fn with_reason<'a>(node: &NodeView<'a>, output: &'a str) -> BTreeMap<&'a str, &'a str> {

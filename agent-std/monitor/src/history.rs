@@ -1,4 +1,4 @@
-//! Records the history while this server leads: problems, restarts of boards, and OTA updates.
+//! Records the history while this server leads: problems, restarts and crash reports of boards, and OTA updates.
 //!
 //! ```text
 //! catalog's journal, findings ─> recorder (when) ─> changes, problems, services, boards (what) ─> drafts ─> Raft ─> store

@@ -15,7 +15,8 @@ pub struct Summary {
     pub lines: Vec<String>,
     /// The boards that are members, have kept what they should have, and have not failed.
     pub done: usize,
-    pub failed: usize,
+    /// The names of the boards that have failed.
+    pub failed: Vec<String>,
     /// The result in one line.
     pub last_line: String,
 }
@@ -39,8 +40,9 @@ impl Rollout {
                 None => summary.done += 1,
             }
         }
-        summary.failed = self.states.values().filter(|state| state.is_failure()).count();
-        let Summary { done, failed, .. } = summary;
+        let failures = self.states.iter().filter(|(_, state)| state.is_failure());
+        summary.failed = failures.map(|(name, _)| name.clone()).collect();
+        let (done, failed) = (summary.done, summary.failed.len());
         let total = done + summary.lines.len();
         let boards = if self.plan.is_selection { "selected boards" } else { "boards" };
         let is_kept = |state: &State| matches!(state, State::FailedLater(_) | State::Done);

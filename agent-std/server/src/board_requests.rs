@@ -14,7 +14,7 @@ use std::{
 };
 
 use agent_base::{
-    model::{BoardLog, BoardReply},
+    model::{BoardLog, BoardReply, ByteString},
     name_case::fold,
     sync::lock,
 };
@@ -46,6 +46,8 @@ pub struct Poll {
     pub status: u8,
     pub start: String,
     pub log: Option<BoardLog>,
+    /// The report of a crash. Such a call answers nothing, and gets no request.
+    pub crash: Option<ByteString>,
 }
 
 impl Poll {

@@ -5,6 +5,7 @@ mod board_requests;
 mod board_writes;
 mod channel;
 pub mod client_limiter;
+pub mod crash_reports;
 pub mod endpoint;
 #[cfg(any(test, feature = "testing"))]
 pub mod fake_consensus;

@@ -46,6 +46,7 @@ use crate::{
     acl::tokens::ServerTokens,
     board_requests::BoardRequests,
     board_writes::quota::Quotas,
+    crash_reports::CrashReports,
     leader::Members,
     remote::RemoteBoards,
     session_expiry::SessionExpiry,
@@ -142,6 +143,8 @@ pub(super) struct Shared {
     pub watched: WatchedHosts,
     /// The requests of operators that wait for boards.
     pub board_requests: BoardRequests,
+    /// What boards have sent for the history.
+    pub crash_reports: CrashReports,
     /// The quotas of boards. Used on the leader only.
     pub quotas: Quotas,
     /// The order of agents' writes. Used on the leader only.
@@ -187,6 +190,7 @@ impl Server {
                 remote: RemoteBoards::default(),
                 watched: WatchedHosts::default(),
                 board_requests: BoardRequests::default(),
+                crash_reports: CrashReports::default(),
                 quotas: Quotas::default(),
                 write_order: WriteOrder::default(),
                 health: Mutex::default(),

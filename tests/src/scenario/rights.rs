@@ -21,7 +21,7 @@ const TABLE: &str = "agent-std/api/src/http/tests/rights.txt";
 const NEW_TABLE: &str = "LICTOR_NEW_TABLE";
 
 /// Endpoints that Consul does not have.
-const OWN: [&str; 16] = [
+const OWN: [&str; 17] = [
     "GET /v1/operator/board/",
     "PUT /v1/operator/board/",
     "GET /v1/acl/check",
@@ -30,6 +30,7 @@ const OWN: [&str; 16] = [
     "POST /v1/operator/raft/transfer-leader",
     "PUT /v1/agent/notify/test",
     "PUT /v1/agent/query/",
+    "GET /v1/health/crashes",
     "GET /v1/health/history",
     "GET /v1/health/metrics",
     "GET /v1/operator/silences",

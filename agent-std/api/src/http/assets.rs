@@ -34,6 +34,7 @@ const FILES: &[(&str, &[u8])] = files![
     "later/board.js",
     "later/boards.js",
     "later/bulk.js",
+    "later/crashes.js",
     "later/devices.js",
     "later/folder.js",
     "later/history.js",

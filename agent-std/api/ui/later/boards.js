@@ -6,11 +6,14 @@ import { labelled, nodeStatus, none, short, since } from '../parts.js';
 import { empty } from '../states.js';
 import { number, say } from '../text.js';
 import { listing, searchChip } from '../page/lists.js';
+import crashes from './crashes.js';
 
 /** The agent counts boards by these fields, in this order. Each has its label. */
 const GROUPS = [['board', 'Model'], ['firmware', 'Firmware'], ['reset', 'Last restart']];
 /** Maximum number of buttons per field. */
 const MOST = 8;
+/** Milliseconds between two reads of the crashes. */
+const CRASHES_INTERVAL = 20_000;
 
 /** @param {import('../main.js').View} view */
 export default function boards(view) {
@@ -21,7 +24,7 @@ export default function boards(view) {
         searchChip(view, search, /\s/.test(value) ? `${name}:"${value}"` : `${name}:${value}`, [short(value), h('span', { class: 'dim' }, ` (${number(count)})`)])));
     }));
   const heads = /** @type {[string, string?][]} */ ([['Board', 'Name'], ['Status', 'Status'], ['Since'], ['Firmware'], ['Uptime'], ['Last restart'], ['Signal', 'Signal'], ['Traffic per hour']]);
-  return listing(
+  const list = listing(
     view,
     'boards',
     heads,
@@ -46,4 +49,10 @@ export default function boards(view) {
     empty(view, say.noBoards, 'lictor device setup'),
     above,
   );
+  // The list changes far more often, and the servers read the history of all boards for the crashes.
+  const more = () => {
+    if (!(Date.now() - view.local.crashes?.at < CRASHES_INTERVAL / 2)) view.local.crashes = { at: Date.now(), read: crashes(view) };
+    return view.local.crashes.read;
+  };
+  return { ...list, more, early: true, every: CRASHES_INTERVAL, draw: (/** @type {any} */ data, /** @type {any} */ drawCrashes) => [list.draw(data), drawCrashes?.()] };
 }

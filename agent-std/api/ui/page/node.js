@@ -93,13 +93,14 @@ export default function node(view, name, tab) {
         denials(view, [['node', data.Node]], [['operator']]),
       ]);
       const kind = kindOf(row, data.Node) ?? (device ? (data.Meta.device === 'mqtt' ? 'mqtt' : 'sleeping') : data.Meta?.firmware && 'board');
-      const [controls, plots] = await Promise.all([
+      const [controls, plots, drawCrashes] = await Promise.all([
         kind === 'board' && view.load('board').then((module) => module?.default(view, data.Node)),
         ['board', 'sleeping', 'mqtt'].includes(kind) && view.load('plots').then((module) => module?.default(view, data.Node)),
+        kind === 'board' && view.load('crashes').then((module) => module?.default(view, data.Node)),
       ]);
-      return { kind, controls, plots, history, leads, members, member, unapplied, row, device, past, quiet, denied, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
+      return { kind, controls, plots, drawCrashes, history, leads, members, member, unapplied, row, device, past, quiet, denied, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
     },
-    draw(data, { kind, controls, plots, history, leads, members, member, unapplied, row, device, past, quiet, denied, remote, away }) {
+    draw(data, { kind, controls, plots, drawCrashes, history, leads, members, member, unapplied, row, device, past, quiet, denied, remote, away }) {
       if (!data) return [failed(new Failure(404, ''), '', view, this), formerHistory(past, view)];
       const isDead = hasFailed(data.Checks);
       const isNew = data.Checks.some(isExpected);
@@ -129,6 +130,7 @@ export default function node(view, name, tab) {
         profile(kind === 'board' && !isNew ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { Room: room, Site: site, ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
         !isNew && section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || isUnchecked || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true, class: isDead || problem ? 'section outdated' : 'section' }),
         plots,
+        drawCrashes && drawCrashes(),
         historySection(past, view),
         data.Services.length > 0 && section('services', ['Services ', badge(data.Services.length)], firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
           h('a', { href: view.link([view.dc, 'services', one.Service]) }, short(one.Service)),
@@ -143,7 +145,7 @@ export default function node(view, name, tab) {
         section('metadata', 'Metadata', facts({ ID: data.ID }, data.TaggedAddresses, data.Meta), { open: opened === 'metadata' }),
         // Its gateway would register a device again.
         isDevice && !agent.readOnly && section('remove', 'Remove this device', [h('p', null, kind === 'mqtt' ? say.removeMqtt : say.removeSleeping), dns && copied(`lictor device remove ${data.Node}`)]),
-        kind === 'board' && !isNew && section('log', 'Log', [h('p', null, say.logs), copied(`lictor device logs -elf=firmware.elf ${quoted(data.Node)}`)]),
+        kind === 'board' && !isNew && section('log', 'Log', [h('p', null, say.logs), copied(`lictor device logs ${quoted(data.Node)}`)]),
       ];
     },
   };

@@ -50,10 +50,7 @@ pub(super) fn follow(
         let is_by_cable = restart.may_be_by_cable() && ordered_restarts::ends(state, &entry.node.node, &marks.start);
         let is_planned = is_by_cable || restart.is_planned();
         let reason = if is_by_cable { "new settings by cable".to_owned() } else { shorten(restart.reason, MAX_VALUE) };
-        let cause = match restart.count_since(&marks.start) {
-            ..=1 => reason.clone(),
-            count => format!("{reason} (the last of {count} restarts)"),
-        };
+        let cause = restarts::cause(&reason, restart.count_since(&marks.start));
         let status = if is_planned { Severity::Passing } else { Severity::Warning };
         add(EntryType::Restart, "restart", status, &cause);
         marks.started = now;

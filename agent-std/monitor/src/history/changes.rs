@@ -6,10 +6,12 @@ use agent_base::{
     clock::{StoredTime, UnixTime},
     model::{Effect, EntryType, StoredEntry},
 };
+use agent_core::crash::Crash;
 use agent_health::{Finding, ProblemKind, Severity, Symptom};
+use agent_server::crash_reports;
 use agent_store::state::{
     NodeChange, NodeEntry, NodePart, Nodes, State,
-    history::{Scope, Update, shorten, stored_id},
+    history::{Scope, Update, crashes, shorten, stored_id},
 };
 
 use super::{boards, causes, drafts::Drafts, problems::Unlisted, services::Services};
@@ -52,6 +54,8 @@ pub(super) struct Changes {
     unlisted: BTreeMap<NodeKey, Unlisted>,
     /// See [`MAX_READS`].
     reads: BTreeMap<NodeKey, usize>,
+    /// What boards have sent for the next pass, by their names.
+    pub crash_reports: BTreeMap<String, Crash>,
 }
 
 impl Changes {
@@ -89,6 +93,7 @@ impl Changes {
     pub fn follow(&mut self, state: &State, steps: Vec<Step>, findings: Vec<Finding>, now: StoredTime) -> Vec<Update> {
         let mut drafts = Drafts::new(state);
         self.follow_steps(steps, &mut drafts);
+        self.record_crash_reports(now, &mut drafts);
         self.observer.set_findings(findings);
         self.services.mark_due(state.history(), &self.observer, now);
         self.record_changed(When::exactly(now), &mut drafts);
@@ -132,6 +137,16 @@ impl Changes {
             let update = drafts.of(Scope::Node, name, time);
             boards::follow(state, entry, earlier, update, time);
             causes::follow(state.history().record(Scope::Node, name), entry, earlier, update, time);
+        }
+    }
+
+    /// A board that has been removed since it has sent its report gets no entry.
+    fn record_crash_reports(&mut self, now: StoredTime, drafts: &mut Drafts<'_>) {
+        let state = drafts.state();
+        for (name, crash) in std::mem::take(&mut self.crash_reports) {
+            if let Some(entry) = state.node(&name).filter(|_| !crash_reports::is_stored(state, &name, &crash)) {
+                drafts.of(Scope::Node, &entry.node.node, now).ended.push(crashes::entry(&crash.to_bytes(), now));
+            }
         }
     }
 

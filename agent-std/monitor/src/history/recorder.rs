@@ -124,6 +124,7 @@ impl Recorder {
             Step { time, nodes }
         };
         let steps = steps.into_iter().map(dated).collect();
+        changes.crash_reports = self.server.take_crash_reports();
         let updates = changes.follow(&state, steps, self.findings(now.unix), recorded.until);
         let commands = commands(updates, state.history(), recorded);
         drop(state);

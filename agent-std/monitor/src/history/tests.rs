@@ -1,4 +1,5 @@
 mod causes;
+mod crashes;
 mod parts;
 
 use std::sync::Arc;

@@ -186,7 +186,7 @@ fn a_check_that_flaps_is_worse() {
         fleet.step();
         fleet.warm("b0", if fleet.now.as_secs() % 40 < 20 { Severity::Passing } else { Severity::Warning });
     }
-    assert_eq!(fleet.finish().failed, 1);
+    assert_eq!(fleet.finish().failed.len(), 1);
     assert!(fleet.now < Duration::from_secs(200));
 }
 
@@ -200,7 +200,7 @@ fn the_next_command_knows_how_a_board_was_before() {
             fleet.says("b0", 16, Status::Idle);
         }
         fleet.restart();
-        assert_eq!(fleet.finish().failed, 1);
+        assert_eq!(fleet.finish().failed.len(), 1);
         assert_eq!(fleet.confirmed, [""; 0]);
     }
 }
@@ -367,7 +367,7 @@ fn boards_that_are_off_are_left_out_and_catch_up() {
     fleet.board("b1").is_member = true;
     assert!(fleet.rollout.has_work(&fleet.boards));
     fleet.next_round();
-    assert_eq!(fleet.finish().failed, 0);
+    assert_eq!(fleet.finish().failed.len(), 0);
     assert_eq!(fleet.confirmed, ["b0", "b2", "b3", "b1"]);
     fleet.metadata("b2").attempt = Some(1);
     fleet.says("b2", 0, Status::Idle);
@@ -393,7 +393,7 @@ fn a_reported_crash_loop_counts_as_one_failure() {
         let mut fleet = Fleet::new(3, Limits { tolerate, ..LIMITS });
         fleet.metadata("b0").crash_loop = Some(17);
         fleet.restart();
-        assert_eq!((fleet.finish().failed, fleet.orders.len()), (1, orders));
+        assert_eq!((fleet.finish().failed.len(), fleet.orders.len()), (1, orders));
     }
 }
 
@@ -407,7 +407,7 @@ fn neither_settings_nor_a_selection_hide_a_board_that_a_release_has_harmed() {
     let mut fleet = Fleet::new(2, LIMITS);
     fleet.until_orders(2);
     fleet.warm("b0", Severity::Critical);
-    assert_eq!(fleet.finish().failed, 1);
+    assert_eq!(fleet.finish().failed.len(), 1);
     let (plan, record) = (fleet.rollout.plan.clone(), fleet.baselines["b0"].clone());
     fleet.says("b1", 16, Status::Idle);
 
@@ -423,6 +423,6 @@ fn neither_settings_nor_a_selection_hide_a_board_that_a_release_has_harmed() {
     assert_eq!(["b0", "b1"].map(|name| plan.must_watch(&fleet.boards[name], fleet.baselines.get(name))), [true, false]);
     fleet.restart();
     assert!(fleet.rollout.preview(&fleet.boards)[1].starts_with("b0: it has kept release 17, but its check"));
-    assert_eq!(fleet.finish().failed, 1);
+    assert_eq!(fleet.finish().failed.len(), 1);
     assert_eq!(fleet.confirmed, ["b0"]);
 }

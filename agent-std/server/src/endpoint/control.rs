@@ -1,8 +1,10 @@
-//! The methods behind `lictor device restart`, `identify` and `logs` (channel.md §9).
+//! The methods behind `lictor device restart`, `identify` and `logs` (channel.md §9). A board's call also carries its crash
+//! report (channel.md §12).
 
 use agent_core::{
     agent::START_KEY,
-    wire::rpc::control::{DONE, IDENTIFY, LOGS, RESTART, UNAUTHENTICATED},
+    crash::Crash,
+    wire::rpc::control::{CRASH_STORED, DONE, IDENTIFY, LOGS, RESTART, UNAUTHENTICATED},
 };
 use agent_health::NodeKind;
 use tokio::time::{sleep, timeout};
@@ -70,9 +72,21 @@ pub(super) async fn poll(call: Call<'_>) -> CallResult {
         }
         // A leader that was paused may still have requests that their operators have given up.
         call.shared.may_read(Freshness::Default).await?;
-        Ok(Reply::new(PollReply { request: call.shared.board_requests.poll(args.clone()) }))
+        let request = match &args.crash {
+            Some(bytes) => take_crash(call.shared, &args.node, &bytes.0)?,
+            None => call.shared.board_requests.poll(args.clone()),
+        };
+        Ok(Reply::new(PollReply { request }))
     };
     call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
+}
+
+/// Returns the reply to a crash report.
+fn take_crash(shared: &Shared, node: &str, bytes: &[u8]) -> Result<u64, CallError> {
+    let crash =
+        Crash::parse(bytes).ok_or_else(|| CallError::refused("the crash report is damaged, or of a later format"))?;
+    let is_stored = shared.crash_reports.submit(&shared.config.store.state(), node, crash);
+    Ok(if is_stored { CRASH_STORED } else { 0 })
 }
 
 /// Returns why it is no use to wait for this node.

@@ -7,7 +7,7 @@ use agent_base::{
     product::VERSION,
 };
 use agent_health::{Day, Field, ProblemKind, Search, Searched};
-use agent_store::state::history::{DAY, MAX_AGE, Record, Scope, causes};
+use agent_store::state::history::{DAY, MAX_AGE, Record, Scope, causes, crashes};
 
 use super::{timelines::Period, *};
 
@@ -95,7 +95,7 @@ pub fn select(
     let is_wanted = |record: &Record, entry: &StoredEntry<&str>| match (scope, record.scope) {
         // A gap that only separates two stretches.
         _ if entry.what == EntryType::Unknown && timeline.shown(entry.start) == timeline.shown(entry.end) => false,
-        _ if is_installation(entry) || causes::outage_of(entry).is_some() => false,
+        _ if is_installation(entry) || causes::outage_of(entry).is_some() || crashes::is_report(entry) => false,
         // No node shows that a service is lost.
         (Scope::Cluster, Scope::Service) => entry.is_open(),
         // The removal of a node is news once.

@@ -10,6 +10,7 @@ mod catalog;
 mod config_entry;
 mod control;
 mod coordinate;
+pub mod crashes;
 mod discovery_chain;
 mod health;
 mod heartbeats;
@@ -133,6 +134,7 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Internal.NodeDump" => Box::pin(internal::node_dump(call)),
         "Internal.ServiceDump" => Box::pin(internal::service_dump(call)),
         "Internal.CheckTransitions" => Box::pin(transitions::list(call)),
+        "Internal.Crashes" => Box::pin(crashes::read(call)),
         "Internal.History" => Box::pin(history::read(call)),
         "Internal.Silences" => Box::pin(silences::list(call)),
         "Internal.Listing" => Box::pin(listing::page(call)),
@@ -442,6 +444,7 @@ use with_meta; // for replies in other files
 
 reads!(
     DcRequest,
+    CrashesRequest,
     HistoryRequest,
     NodeRequest,
     ChecksInStateRequest,

@@ -134,6 +134,7 @@ const OTHERS: &[&str] = &[
     "Intention.Get",
     "Intention.List",
     "Intention.Match",
+    "Internal.Crashes",
     "Internal.History",
     "Internal.Plots",
     "Internal.Silences",

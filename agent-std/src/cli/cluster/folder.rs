@@ -11,6 +11,7 @@
 //! cluster/server-1/boards.hcl       on servers: turns the encrypted channel for boards on
 //! cluster/server-1/gateway.hcl      on gateways of devices; `acl enable` gives them their rights
 //! cluster/boards.d/oven/            the record of a board, its last image, and the flash of an emulated one
+//! cluster/firmware.d/               the ELF files of releases. No backup has them
 //! ```
 
 use std::{
@@ -202,6 +203,11 @@ pub(in crate::cli) fn acl_file(folder: &Path, machine: &str) -> PathBuf {
 /// Returns the directory of all boards. No machine can have a dot in its name.
 pub(in crate::cli) fn boards(folder: &Path) -> PathBuf {
     folder.join("boards.d")
+}
+
+/// Returns the directory with the ELF files of releases.
+pub(in crate::cli) fn firmware(folder: &Path) -> PathBuf {
+    folder.join("firmware.d")
 }
 
 /// Returns the directory with the files of a board. Bytes that a DNS label cannot have are percent-encoded.

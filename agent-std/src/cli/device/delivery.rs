@@ -31,6 +31,7 @@ use super::{
         store,
         wifi::IGNORES_SECOND,
     },
+    symbols,
 };
 use crate::cli::{
     cluster::folder::{self, BOARD_IMAGE},
@@ -211,6 +212,10 @@ impl Request<'_> {
         }
         let flashed = registry.during(&[&name], || {
             hardware.flash(context, &path, cable.writes_firmware, interrupt)?;
+            if let Some((program, directory)) = model.firmware.as_ref().zip(self.access.directory.as_ref()) {
+                let board = model.kind.board.as_deref().unwrap_or(&model.chip);
+                symbols::keep(context, directory, board, 0, std::slice::from_ref(program));
+            }
             // New hardware can only join after the commit has freed the node.
             if self.intent.is_replacement() {
                 return emulator.stop().map(|_| None);

@@ -17,6 +17,7 @@ pub(super) mod ota;
 mod output_file;
 pub(super) mod record;
 pub(super) mod sleeping;
+mod symbols;
 
 use super::{CommandKind, Spec};
 

@@ -16,7 +16,7 @@ use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use serde::{Deserialize, Serialize};
 
 use super::server::{NAME, Record, Runner, Server};
-use crate::cli::cluster::AUTHORITY;
+use crate::cli::cluster::{AUTHORITY, folder};
 
 const MANIFEST: &str = "backup.json";
 const FORMAT: u32 = 1;
@@ -235,7 +235,9 @@ impl SavedFiles {
         if found.is_dir() {
             for entry in fs::read_dir(path)? {
                 let below = entry?.file_name();
-                if PASSING.iter().all(|passing| below != *passing) {
+                // The ELF files of a few releases would exceed the limits.
+                let is_firmware = name.join(&below) == folder::firmware(Path::new("cluster"));
+                if PASSING.iter().all(|passing| below != *passing) && !is_firmware {
                     self.add(&name.join(&below), &path.join(&below));
                 }
             }
@@ -268,7 +270,7 @@ fn places(server: &Server) -> Vec<(PathBuf, PathBuf)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::{cluster::folder, own_server::home::Home};
+    use crate::cli::own_server::home::Home;
 
     /// Never rewrite this file.
     const FORMAT_1: &[u8] = include_bytes!("fixtures/backup-1.files.tar.gz");

@@ -5,6 +5,7 @@
 //! upgrade has the history from some later time on. That is safe because an [`Update`] does not depend on earlier ones.
 
 pub mod causes;
+pub mod crashes;
 mod format_1;
 mod limits;
 mod losses;

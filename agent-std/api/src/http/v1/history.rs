@@ -44,17 +44,11 @@ pub(super) async fn history(api: &Api, ask: &ApiRequest) -> Result {
     if [&name, &node, &service].iter().filter(|it| !it.is_empty()).count() > 1 {
         return Err(HttpError::bad("Bad request: Must specify only one of ?name, ?node or ?service"));
     }
-    let within = match ask.params.first("since") {
-        "" => 0,
-        text => humantime::parse_duration(text)
-            .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1))
-            .map_err(|_| HttpError::bad(format!("Invalid since: {text:?} is no duration such as 12h or 7d")))?,
-    };
     let request = HistoryRequest {
         datacenter: api.datacenter(ask),
         node: format!("{name}{node}"),
         service_name: format!("{name}{service}"),
-        within,
+        within: within(ask)?,
         limit: number(ask, "limit", 0)?,
         filter: filter(ask)?,
         ..HistoryRequest::default()
@@ -76,6 +70,16 @@ pub(super) async fn history(api: &Api, ask: &ApiRequest) -> Result {
         name => format!("There is no history of {name:?}, or this token may not read it"),
     };
     Ok(Reply { meta: Some(meta), ..Reply::text(404, why) })
+}
+
+/// Returns the milliseconds of `?since`, or 0 without it.
+pub(super) fn within(ask: &ApiRequest) -> std::result::Result<u64, HttpError> {
+    match ask.params.first("since") {
+        "" => Ok(0),
+        text => humantime::parse_duration(text)
+            .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1))
+            .map_err(|_| HttpError::bad(format!("Invalid since: {text:?} is no duration such as 12h or 7d"))),
+    }
 }
 
 /// Applies the type and the range for a server that ignores them. `now` is its time in Unix milliseconds.

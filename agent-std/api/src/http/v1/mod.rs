@@ -9,6 +9,7 @@ mod checks;
 mod config;
 mod connect;
 mod coordinate;
+mod crashes;
 mod debug_config;
 mod event;
 mod force_leave;
@@ -141,6 +142,7 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::EventList => Box::pin(event::list(api, ask)),
         Endpoint::HealthChecks => Box::pin(health::checks(api, ask)),
         Endpoint::HealthConnect => Box::pin(health::service(api, ask, Way::Connect)),
+        Endpoint::HealthCrashes => Box::pin(crashes::list(api, ask)),
         Endpoint::HealthHistory => Box::pin(history::history(api, ask)),
         Endpoint::HealthIngress => Box::pin(health::service(api, ask, Way::Ingress)),
         Endpoint::HealthMetrics => Box::pin(health_metrics::get(api, ask)),

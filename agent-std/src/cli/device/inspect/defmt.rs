@@ -1,14 +1,14 @@
-//! Matches an ELF file with a board's firmware, and decodes its log lines through the program `lictor-defmt`.
+//! Matches an ELF file with a board's firmware, and decodes its log lines and backtraces through the program `lictor-defmt`.
 //! `agent-std/defmt` says why that is a program of its own.
 
 use std::{env::consts::EXE_SUFFIX, fs::File, io::ErrorKind, path::PathBuf, time::Duration};
 
 use agent_base::text::hex;
-use agent_core::log_ring::Code;
+use agent_core::{crash::Crash, log_ring::Code};
 use object::{Object, ObjectSection};
 use tokio::{process::Command, time::timeout};
 
-use crate::cli::{client::Client, input::bounded};
+use crate::cli::input::bounded;
 
 const PROGRAM: &str = "lictor-defmt";
 /// Maximum length of an ELF file, with its debug information: 256 MiB.
@@ -24,12 +24,14 @@ pub struct Elf {
     bytes: Vec<u8>,
 }
 
-/// Something in a log that only the ELF file explains.
+/// Something that only the ELF file explains.
 #[derive(Clone, Copy, Debug)]
 pub enum Item<'a> {
     Frame(&'a [u8]),
     /// An address in a backtrace.
     Address(u32),
+    /// Its line is JSON.
+    Backtrace(&'a Crash),
 }
 
 impl Elf {
@@ -38,6 +40,11 @@ impl Elf {
         let bytes = bounded(&mut file, &path, MAX_ELF)?;
         object::File::parse(&*bytes).map_err(|error| format!("Error in {path}: not an ELF file: {error}"))?;
         Ok(Elf { path, bytes })
+    }
+
+    /// Reads the first of these files that is the firmware `code`.
+    pub fn first_with(code: Code, paths: Vec<PathBuf>) -> Option<Self> {
+        paths.iter().filter_map(|path| Elf::read(path.display().to_string()).ok()).find(|elf| elf.has(code))
     }
 
     /// Whether this is the firmware that `code` identifies.
@@ -51,16 +58,16 @@ impl Elf {
     ///
     /// # Errors
     /// The program is missing, or cannot use this file.
-    pub fn decode(&self, client: &Client, items: &[Item<'_>]) -> Result<Vec<String>, String> {
+    pub async fn decode(&self, items: &[Item<'_>]) -> Result<Vec<String>, String> {
         let mut lines = Vec::new();
         for batch in items.chunks(BATCH) {
-            match (client.run(async |_| self.run(batch).await)?, batch) {
+            match (self.run(batch).await?, batch) {
                 (Some(decoded), _) => lines.extend(decoded),
                 (None, [_]) => lines.push("-- a line that does not decode --".to_owned()),
                 // A damaged frame can crash the decoder, and must not hide the others.
                 (None, _) => {
                     for item in batch {
-                        lines.extend(self.decode(client, &[*item])?);
+                        lines.extend(Box::pin(self.decode(&[*item])).await?);
                     }
                 }
             }
@@ -73,6 +80,11 @@ impl Elf {
         let arguments = items.iter().map(|item| match item {
             Item::Frame(bytes) => format!("frame={}", hex(bytes)),
             Item::Address(address) => format!("address={address:x}"),
+            Item::Backtrace(crash) => {
+                let method = if crash.is_scan() { "scan" } else { "walk" };
+                let words = crash.callers().map(|caller| format!(",{:x}:{:x}", caller.address, caller.depth));
+                format!("backtrace={method},{:x},{:x}{}", crash.pc(), crash.lr(), words.collect::<String>())
+            }
         });
         let mut command = Command::new(program());
         let ended = timeout(TIMEOUT, command.arg(&self.path).args(arguments).kill_on_drop(true).output()).await;
@@ -80,7 +92,7 @@ impl Elf {
             Ok(output) => output,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Err(format!(
-                    "These lines need the program {PROGRAM}, beside this one or in PATH. Lictor's packages have it. In \
+                    "Decoding needs the program {PROGRAM}, beside this one or in PATH. Lictor's packages have it. In \
                      Lictor's source, `cargo install --locked --path agent-std/defmt` installs it"
                 ));
             }

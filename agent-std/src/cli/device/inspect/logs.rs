@@ -16,7 +16,7 @@ use crate::cli::{
     CommandKind, Spec,
     client::ClientError,
     context::{Context, Outcome},
-    device::cable::firmware,
+    device::{cable::firmware, record::access::Access, symbols},
     flags,
 };
 
@@ -34,7 +34,7 @@ pub(crate) const SPEC: Spec = Spec {
             flags::http_and_cluster(command)
                 .arg(flags::list("elf", "file", {
                     "The ELF file of the board's firmware. Repeat it for the other slot, or for the release before. The \
-                     default is that of the package lictor-firmware."
+                     default is the one that `device update` or `device setup` has kept, or that of the package lictor-firmware."
                 }))
                 .arg(flags::switch("follow", "Keep printing new lines, also after a restart of the board."))
         },
@@ -68,6 +68,8 @@ struct Reader {
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut elves = flags::values(matches, "elf").into_iter().map(Elf::read).collect::<Result<Vec<_>, _>>()?;
     let (target, follows) = (Target::of(context, matches)?, flags::is_on(matches, "follow"));
+    let has_given = !elves.is_empty();
+    let directory = Access::with_client(context, matches, target.client.clone())?.directory;
     let fetch =
         |from: u32| Ok(target.ask(Method::GET, "logs", &[("from", &from.to_string())])?.log.unwrap_or_default());
     let (mut reader, mut has_failed) = (Reader::default(), false);
@@ -76,16 +78,23 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         match target.patiently(context, || reader.read(fetch)) {
             Ok((entries, code)) => {
                 let runs = runs(&entries, code);
-                if is_first && elves.is_empty() {
+                if is_first && !has_given {
                     elves = packaged(&target);
                     elves.retain(|elf| runs.iter().any(|(code, _)| elf.has(*code)));
+                }
+                for (code, _) in runs.iter().filter(|_| !has_given) {
+                    if !elves.iter().any(|elf| elf.has(*code)) {
+                        elves.extend(Elf::first_with(*code, symbols::candidates(directory.as_deref(), *code, None)));
+                    }
                 }
                 if is_first {
                     check(context, &target.name, &elves, &runs)?;
                 }
                 for (code, entries) in runs {
                     let elf = elves.iter().find(|elf| elf.has(code));
-                    for line in lines(entries, elf.map(|elf| |items: &[Item<'_>]| elf.decode(&target.client, items)))? {
+                    let decode =
+                        elf.map(|elf| |items: &[Item<'_>]| target.client.run(async |_| elf.decode(items).await));
+                    for line in lines(entries, decode)? {
                         context.say(&one_line(&line));
                     }
                 }

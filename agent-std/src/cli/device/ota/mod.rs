@@ -1,5 +1,6 @@
 //! Sends firmware and settings over the air.
 
+mod backtraces;
 pub(crate) mod configure;
 pub(crate) mod esp_image;
 pub(crate) mod fleet;

@@ -15,7 +15,7 @@ use super::{
     orders::Cluster,
     releases::{self, Upload},
     rotations,
-    sign::{self, Release},
+    sign::{self, Built, Release},
 };
 use crate::cli::{
     client::ClientError,
@@ -111,12 +111,27 @@ impl Unsigned {
         }
     }
 
-    /// Returns the bytes of its release for `board`. `boards` are all of that kind.
+    /// Returns the bytes of its release for `board`, and its ELF files. `boards` are all of that kind.
     ///
     /// The firmware of the latest release keeps its number. So a repeated command resumes, and knows what has failed.
-    pub async fn sign(&self, cluster: &Cluster, board: &str, boards: &Boards) -> Result<Vec<u8>, String> {
-        let images = sign::read_firmware(&self.path, board, self.chip.as_deref())?;
-        let release = |number| sign::file(&self.key, board, number, &self.next_key, &images);
+    pub async fn sign(
+        &self,
+        cluster: &Cluster,
+        board: &str,
+        boards: &Boards,
+    ) -> Result<(Vec<u8>, Vec<PathBuf>), String> {
+        let Built { images, programs } = sign::read_firmware(&self.path, board, self.chip.as_deref())?;
+        Ok((self.sign_images(cluster, board, boards, &images).await?, programs))
+    }
+
+    async fn sign_images(
+        &self,
+        cluster: &Cluster,
+        board: &str,
+        boards: &Boards,
+        images: &[Vec<u8>],
+    ) -> Result<Vec<u8>, String> {
+        let release = |number| sign::file(&self.key, board, number, &self.next_key, images);
         if let Some(number) = self.number {
             return Ok(release(number));
         }

@@ -155,7 +155,11 @@ async fn limited<T>(request: impl Future<Output = Result<T, ClientError>>) -> Re
 
 impl Cluster {
     /// Reads JSON. What does not exist is empty.
-    async fn get<T: DeserializeOwned + Default>(&self, path: &str, query: &[(&str, &str)]) -> Result<T, ClientError> {
+    pub async fn get<T: DeserializeOwned + Default>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<T, ClientError> {
         let answer = limited(self.remote.get(path, query)).await?;
         if answer.status().as_u16() == 404 {
             return Ok(T::default());

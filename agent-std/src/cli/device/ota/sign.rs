@@ -17,7 +17,7 @@ use super::{esp_image, key};
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Failure, Outcome, single},
-    device::{cable::firmware, output_file},
+    device::{cable::firmware, output_file, symbols},
     files::{self, Files},
     flags,
 };
@@ -28,7 +28,7 @@ pub(crate) const SPEC: Spec = Spec {
     usage: "[options] DIRECTORY",
     about: "Signs the firmware that `cargo xtask firmware build` has written into DIRECTORY, for both slots of a \
             board, and writes it into one file for `{cmd} device update`. That command signs by itself, unless the key is \
-            on another computer.\n\n\
+            on another computer. The ELF files are written beside the release: copy them with it, for `{cmd} device crashes`.\n\n\
             For a product of your own, -board is the name in its firmware, and DIRECTORY is the one into which cargo \
             has built it.\n\n\
             Release numbers must increase. To roll back, sign the old firmware with a new number.\n\n\
@@ -77,6 +77,15 @@ enum Slots {
     Mapped(esp_image::Chip),
 }
 
+/// Firmware for the slots of a board.
+#[derive(Debug)]
+pub struct Built {
+    /// What is written to each slot.
+    pub images: Vec<Vec<u8>>,
+    /// The ELF file of each image.
+    pub programs: Vec<PathBuf>,
+}
+
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let folder = single(&flags::values(matches, "args"), "Missing DIRECTORY argument")?;
     let needed =
@@ -87,10 +96,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut files = Files::new(context.input);
     let next_key = next_key(matches, &mut files)?;
     let key = key::read(key, &mut files)?;
-    let images = read_firmware(Path::new(&folder), board, flags::value(matches, "chip"))?;
+    let Built { images, programs } = read_firmware(Path::new(&folder), board, flags::value(matches, "chip"))?;
     output_file::check(out, "a release", |bytes| Ticket::read(bytes).is_some())?;
     let file = file(&key, board, release, &next_key, &images);
     files::write_public(out, &file)?;
+    if Path::new(out).symlink_metadata().is_ok_and(|file| file.is_file()) {
+        symbols::write_beside(context, out, &programs);
+    }
     context.say(&format!("Wrote release {release} for {board}, {} bytes, to {out}", file.len()));
     if next_key != [0; 32] {
         context.say(&format!("Boards that keep it get the public key {}", STANDARD.encode(next_key)));
@@ -117,24 +129,24 @@ pub fn number(text: &str) -> Result<u32, &'static str> {
     text.parse().ok().filter(|release| *release > 0).ok_or("-release: a number from 1 to 4294967295 is needed")
 }
 
-/// Returns the images of the firmware for `board`. `given` is its folder, or the ELF file for the first slot.
+/// Returns the firmware for `board`. `given` is its folder, or the ELF file for the first slot.
 ///
 /// # Errors
 /// It is not the firmware of that board for two slots, or its chip is unknown.
-pub fn read_firmware(given: &Path, board: &str, chip: Option<&str>) -> Result<Vec<Vec<u8>>, String> {
+pub fn read_firmware(given: &Path, board: &str, chip: Option<&str>) -> Result<Built, String> {
     firmware::check_name(board)?;
     let explain = |why: String| firmware_in_c(given, board).unwrap_or(why);
-    let images = match slots(board, chip) {
+    let built = match slots(board, chip) {
         Ok(slots) => images(given, board, slots),
         Err(why) if chip.is_some() => return Err(why),
         // The addresses in a product's firmware only fit one chip.
         Err(why) => CHIPS.iter().find_map(|(_, slots)| images(given, board, *slots).ok()).ok_or(why),
     };
-    let images = images.map_err(explain)?;
-    for image in &images {
+    let built = built.map_err(explain)?;
+    for image in &built.images {
         check_product(image, board).map_err(|why| explain(format!("Error in {}: {why}", given.display())))?;
     }
-    Ok(images)
+    Ok(built)
 }
 
 /// Returns why firmware cannot be signed if it is written in C. `given` is its file, or the folder that it was built into.
@@ -236,7 +248,7 @@ fn describe(image: &[u8]) -> Image {
 }
 
 /// The images of the firmware in the `given` folder, or of the one whose file for the first slot is `given`.
-fn images(given: &Path, board: &str, slots: Slots) -> Result<Vec<Vec<u8>>, String> {
+fn images(given: &Path, board: &str, slots: Slots) -> Result<Built, String> {
     fn convert(path: &Path, image: impl Fn(&[u8]) -> Result<Vec<u8>, String>) -> Result<Vec<u8>, String> {
         firmware::read(path)
             .and_then(|program| image(&program))
@@ -250,8 +262,10 @@ fn images(given: &Path, board: &str, slots: Slots) -> Result<Vec<Vec<u8>>, Strin
             second.push("-second");
             let paths = paths(given, board, ["elf", "second.elf"], Some([by_cargo, second.into()]))?;
             firmware::check_same_build(&paths)?;
-            let paths = paths.into_iter().zip(layout.slots);
-            paths.map(|(path, slot)| convert(&path, |program| image(program, flash + slot, layout.slot_len))).collect()
+            let slots = paths.iter().zip(layout.slots);
+            let images =
+                slots.map(|(path, slot)| convert(path, |program| image(program, flash + slot, layout.slot_len)));
+            Ok(Built { images: images.collect::<Result<_, _>>()?, programs: paths.into() })
         }
         Slots::Mapped(chip) => {
             let path = if by_cargo.is_file() && by_cargo.extension().is_none() {
@@ -264,7 +278,8 @@ fn images(given: &Path, board: &str, slots: Slots) -> Result<Vec<Vec<u8>>, Strin
                 }
                 path
             };
-            Ok(vec![convert(&path, |program| fitting(esp_image::image(program, chip)?, Layout::ESP32.slot_len))?])
+            let image = convert(&path, |program| fitting(esp_image::image(program, chip)?, Layout::ESP32.slot_len))?;
+            Ok(Built { images: vec![image], programs: vec![path] })
         }
     }
 }

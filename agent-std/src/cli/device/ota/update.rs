@@ -17,6 +17,7 @@ use clap::ArgMatches;
 use tokio::time::sleep;
 
 use super::{
+    backtraces::Failed,
     fleet,
     next_release::{self, Unsigned},
     orders::{self, Cluster, Job, NoLock},
@@ -33,6 +34,7 @@ use crate::cli::{
         cluster::signing_key::SigningKey,
         error::Error,
         record::{access::Access, keys},
+        symbols,
     },
     files::Files,
     flags,
@@ -53,7 +55,7 @@ pub(crate) const SPEC: Spec = Spec {
             A release that has reached all boards that were there is the wanted one for its kind. `{cmd} status` \
             shows boards that lag behind it, and -follow updates them.\n\n\
             The exit code is 0 if all boards have the release, and 1 if not. Then a line for each other board says \
-            why.\n\n\
+            why, and a release that has crashed shows its backtrace.\n\n\
             $ {cmd} device update target/firmware/pico-w\n\
             $ {cmd} device update /usr/share/lictor/firmware\n\
             $ {cmd} device update -dry-run -pause=2h pico-w-17.update\n\
@@ -117,6 +119,8 @@ struct Update {
     selection: Selection,
     plan: Plan,
     directory: Option<PathBuf>,
+    /// Its ELF files, if the command was given them.
+    programs: Vec<PathBuf>,
 }
 
 /// What the user has asked for, whichever the release is.
@@ -134,6 +138,7 @@ impl Update {
             selection: request.selection.clone(),
             plan: Plan { goal: Goal::Release(manifest.release()), ..request.plan.clone() },
             directory: request.directory.map(Path::to_owned),
+            programs: Vec::new(),
         }
     }
 
@@ -180,7 +185,7 @@ impl Update {
         cluster: &mut Cluster,
         rollout: &mut Rollout,
     ) -> Result<Summary, Failure> {
-        let summary = cluster.roll_out(context, self, rollout).await?;
+        let mut summary = cluster.roll_out(context, self, rollout).await?;
         if summary.done > 0 && !rollout.is_stopped() {
             let concluded = async {
                 let boards = self.all_boards(&cluster.snapshot().await?);
@@ -194,7 +199,26 @@ impl Update {
         if summary.done > 0 {
             self.warn_of_signing_key(context);
         }
+        if !summary.failed.is_empty() {
+            let backtraces = self.backtraces(cluster, &summary.failed).await;
+            summary.lines.extend(backtraces);
+        }
         Ok(summary)
+    }
+
+    /// Returns the lines that say where the release has crashed on the `failed` boards.
+    async fn backtraces(&self, cluster: &Cluster, failed: &[String]) -> Vec<String> {
+        let Ok(snapshot) = cluster.snapshot().await else { return Vec::new() };
+        let boards = Self::of_kind(self.manifest().board(), &snapshot, |node| failed.contains(&node.node));
+        let (release, directory) = (self.manifest().release(), self.directory.as_deref());
+        Failed { release, boards, programs: &self.programs, directory }.backtraces(cluster).await
+    }
+
+    /// Keeps the ELF files for `device crashes`.
+    fn keep_programs(&self, context: &mut Context<'_>) {
+        if let Some(directory) = &self.directory {
+            symbols::keep(context, directory, self.manifest().board(), self.manifest().release(), &self.programs);
+        }
     }
 
     /// Says so if the release has brought another key than the one that new boards get.
@@ -267,12 +291,17 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let interrupted = if follows { Ok(()) } else { Err("Interrupted before any order was given".into()) };
     orders::with_cluster(&access.client, interrupted, async |cluster| {
         let snapshot = cluster.whole_snapshot().await?;
-        if let Some(unsigned) = &unsigned {
-            bytes = Some(sign(context, cluster, &snapshot, unsigned, request.selection.clone()).await?);
-        }
+        let programs = match &unsigned {
+            Some(unsigned) => {
+                let (signed, programs) = sign(context, cluster, &snapshot, unsigned, request.selection.clone()).await?;
+                bytes = Some(signed);
+                programs
+            }
+            None => path.as_deref().map(symbols::beside).unwrap_or_default(),
+        };
         let mut followed = BTreeMap::new();
         if let Some(release) = bytes.as_deref().map(Release::read).transpose()? {
-            let mut update = Update::new(release.ticket, &request);
+            let mut update = Update { programs, ..Update::new(release.ticket, &request) };
             let mut rollout = Rollout::new(update.plan.clone());
             warn(context, matches, &update.select(&snapshot)?, &update);
             if flags::is_on(matches, "dry-run") {
@@ -281,6 +310,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             }
             cluster.lock_or_fail(context, &update).await?;
             store(cluster, release, &update).await?;
+            update.keep_programs(context);
             let summary = update.round(context, cluster, &mut rollout).await?;
             if !follows {
                 return orders::report(context, &summary);
@@ -292,19 +322,19 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     })
 }
 
-/// Returns the release of firmware that is not signed yet.
+/// Returns the release of firmware that is not signed yet, and its ELF files.
 async fn sign(
     context: &mut Context<'_>,
     cluster: &Cluster,
     snapshot: &Snapshot,
     unsigned: &Unsigned,
     mut selection: Selection,
-) -> Result<Vec<u8>, String> {
+) -> Result<(Vec<u8>, Vec<PathBuf>), String> {
     let selected = snapshot.nodes.iter().filter(|node| fleet::meta(node, RELEASE).is_some() && selection.has(node));
     let kind = unsigned.board(&selected.filter_map(|node| fleet::meta(node, BOARD)).collect())?;
-    let bytes = unsigned.sign(cluster, &kind, &Update::of_kind(&kind, snapshot, |_| true)).await?;
+    let (bytes, programs) = unsigned.sign(cluster, &kind, &Update::of_kind(&kind, snapshot, |_| true)).await?;
     context.say(&format!("This firmware is release {} for {kind}", Release::read(&bytes)?.ticket.release()));
-    Ok(bytes)
+    Ok((bytes, programs))
 }
 
 /// Writes a release to the store. The command must have the lock.
