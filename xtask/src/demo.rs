@@ -77,7 +77,12 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     let start =
         || Background::start("the board's firmware", Command::new(&xtask).args(["firmware", "build"]).args(board));
     let firmware = prebuilt.is_none().then(start).transpose()?;
-    let built = step("the programs of the demo", &mut build);
+    let mut built = step("the programs of the demo", &mut build);
+    if program.is_none() {
+        // `agent-std/defmt` says why it needs a command of its own.
+        let mut decoder = cargo(&["build", "--locked", "--package", "agent-log"]);
+        built = built.and_then(|()| step("the decoder of crash reports", &mut decoder));
+    }
     firmware.map_or(Ok(()), Background::finish).and(built)?;
     step("demo", &mut demo)
 }

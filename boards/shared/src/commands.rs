@@ -6,6 +6,19 @@ use embassy_sync::{blocking_mutex::raw::CriticalSectionRawMutex, signal::Signal}
 
 use crate::{log, watchdog};
 
+#[cfg(target_arch = "arm")]
+macro_rules! undefined_instruction {
+    () => {
+        "udf #0"
+    };
+}
+#[cfg(target_arch = "riscv32")]
+macro_rules! undefined_instruction {
+    () => {
+        "unimp"
+    };
+}
+
 static NEXT: Signal<CriticalSectionRawMutex, BoardCommand> = Signal::new();
 
 /// A command.
@@ -62,16 +75,8 @@ fn hang() -> bool {
 /// Runs an undefined instruction, so that a user can see what the board reports about a fault.
 #[inline(never)]
 fn fault() -> ! {
-    #[cfg(target_arch = "arm")]
     // SAFETY: the handler of faults does not return.
-    unsafe {
-        core::arch::asm!("udf #0", options(noreturn, nomem, nostack))
-    }
-    #[cfg(target_arch = "riscv32")]
-    // SAFETY: as above.
-    unsafe {
-        core::arch::asm!("unimp", options(noreturn, nomem, nostack))
-    }
+    unsafe { core::arch::asm!(undefined_instruction!(), options(noreturn, nomem, nostack)) }
 }
 
 /// Executes the commands.

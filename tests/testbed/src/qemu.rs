@@ -6,7 +6,10 @@ use std::{
     os::{fd::AsRawFd, unix::net::UnixStream},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -188,6 +191,8 @@ pub struct Board {
     control: Mutex<BufReader<UnixStream>>,
     elf: PathBuf,
     folder: tempfile::TempDir,
+    /// Whether the test has made it crash.
+    has_to_crash: AtomicBool,
 }
 
 impl Board {
@@ -245,7 +250,8 @@ impl Board {
         let (log, elf) = (Arc::new(Log::default()), model.firmware().to_owned());
         let (qemu, control) = run(model, number, &network, folder.path(), &log);
         let (serial, control) = (Mutex::new(None), Mutex::new(control));
-        let board = Board { model, number, network, qemu, serial, log, control, elf, folder };
+        let board =
+            Board { model, number, network, qemu, serial, log, control, elf, folder, has_to_crash: false.into() };
         board.control("qmp_capabilities", "{}");
         board
     }
@@ -358,6 +364,12 @@ impl Board {
     /// When QEMU is gone.
     pub fn say(&self, line: &str) {
         self.serial().write_all(format!("{line}\n").as_bytes()).expect("QEMU reads");
+    }
+
+    /// Sends the command `panic` or `fault`. Any other crash fails the test.
+    pub fn crash(&self, command: &str) {
+        self.has_to_crash.store(true, Ordering::Relaxed);
+        self.say(command);
     }
 
     /// Switches the board off. [`Board::power_on`] finds the same flash.
@@ -514,6 +526,11 @@ impl Board {
 impl Drop for Board {
     fn drop(&mut self) {
         self.power_off();
+        // A board restarts after a crash, so a test that only waits for its results would not notice one.
+        let has_crashed = self.has_logged("panic at") || self.has_logged("fault at");
+        if has_crashed && !self.has_to_crash.load(Ordering::Relaxed) && !thread::panicking() {
+            panic!("the board has crashed: {}", self.log.text());
+        }
     }
 }
 

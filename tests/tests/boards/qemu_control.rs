@@ -7,6 +7,7 @@ use agent_tests::{
     Result,
     cli::{has, is_refused},
     cluster::Cluster,
+    pages::has_lines,
     peers::root,
     process::Process,
     qemu::{Board, LM3S6965EVB, MPS2_AN386, Model, RISCV32_VIRT, WITHOUT_GOSSIP},
@@ -32,12 +33,25 @@ fn elf(model: &'static Model) -> Result<String> {
     Ok(format!("-elf={}", model.firmware().display()))
 }
 
+/// Returns the number of the line in the firmware's commands that has `text`.
+fn line_with(text: &str) -> Result<usize> {
+    let source = fs::read_to_string(root().join("boards/shared/src/commands.rs"))?;
+    Ok(source.lines().position(|line| line.contains(text)).ok_or(format!("no line has {text}"))? + 1)
+}
+
+/// Waits until `device crashes` with these arguments has the `lines`.
+fn shows_crashes(cluster: &Cluster, args: &[&str], lines: &str) -> Result<String> {
+    wait::until("the crashes", TIMEOUT, || {
+        let shown = cluster.manage(&[&["device", "crashes"], args].concat()[..])?;
+        has_lines(&shown, lines).map(|()| shown)
+    })
+}
+
 /// Makes a board in its first start panic, and reads what it has logged before.
 fn shows_a_panic(cluster: &Cluster, board: &Board, model: &'static Model, name: &str) -> Result<()> {
     board.say("last-words");
-    board.say("panic");
-    let source = fs::read_to_string(root().join("boards/shared/src/commands.rs"))?;
-    let line = source.lines().position(|line| line.contains("panic!(")).ok_or("it has no panic")? + 1;
+    board.crash("panic");
+    let line = line_with("panic!(")?;
     start(cluster, name, |start| start == format!("2 panic commands.rs:{line}"))?;
     let log = wait::until("the log", TIMEOUT, || cluster.manage(&["device", "logs", &elf(model)?, name]))?;
     let place = format!("shared/src/commands.rs:{line}\n");
@@ -71,7 +85,15 @@ fn a_board_restarts_blinks_and_shows_its_log_from_before_a_panic() -> Result<()>
     is_refused(cluster.manage(&["device", "logs", "oven"]), "-elf=FILE")?;
     is_refused(cluster.manage(&["device", "logs", &elf(&LM3S6965EVB)?, "oven"]), "does not match")?;
 
+    has(&cluster.manage("device crashes")?, "No crash was reported since")?;
     shows_a_panic(&cluster, &board, &MPS2_AN386, "oven")?;
+    let place = format!("commands.rs:{}", line_with("panic!(")?);
+    let backtrace = format!("{place}: panic, once, …\n… shared::commands::take…\n… at …/{place}\n… shared::serial::…");
+    shows_crashes(&cluster, &[&elf(&MPS2_AN386)?, "oven"], &backtrace)?;
+    shows_crashes(&cluster, &[], &format!("{place}  panic  oven  1  -  …\nWarning: no ELF file was found…"))?;
+    is_refused(cluster.manage(&["device", "crashes", &elf(&LM3S6965EVB)?, "oven"]), "does not match")?;
+    is_refused(cluster.manage("device crashes ofen"), "There is no history of \"ofen\"")?;
+    cluster.node("oven").within(TIMEOUT).wait_for_output(report::CHECK, " stack=")?;
 
     let follow = cluster.command(&["device", "logs", "-cluster=cluster", "-follow", &elf(&MPS2_AN386)?, "oven"]);
     let follower = Process::start("the command", follow, &cluster.path("followed"))?;
@@ -152,4 +174,39 @@ fn every_firmware_obeys_with_and_without_gossip_in_a_cluster_of_three() -> Resul
         board.note_stack()?;
     }
     Ok(())
+}
+
+#[test]
+#[ignore = "it starts five boards, and waits for a watchdog"]
+fn two_bugs_on_five_boards_are_two_rows_and_a_hang_is_another_one() -> Result<()> {
+    let cluster = Cluster::secure().servers(3).router().start()?;
+    let remote = ["-remote", "-service=thermo"];
+    let boards = [
+        ("fan", "panic", cluster.add_board(&MPS2_AN386, "fan")?),
+        ("gate", "fault", cluster.add_board(&LM3S6965EVB, "gate")?),
+        ("lamp", "panic", cluster.add_board_with_flags(&RISCV32_VIRT, "lamp", &remote)?),
+        ("oven", "fault", cluster.add_board_with_flags(&MPS2_AN386, "oven", &remote)?),
+        ("pump", "fault", cluster.add_board(&RISCV32_VIRT, "pump")?),
+    ];
+    for (name, bug, board) in &boards {
+        let first = start(&cluster, name, |_| true)?;
+        board.crash(bug);
+        start(&cluster, name, |start| start != first)?;
+    }
+    let elves = [elf(&LM3S6965EVB)?, elf(&MPS2_AN386)?, elf(&RISCV32_VIRT)?];
+    let elves = elves.each_ref().map(String::as_str);
+    let [fault, panic] = [line_with("undefined_instruction!()")?, line_with("panic!(")?];
+    let rows = format!("commands.rs:{fault}  … pump, oven, gate  3  …\ncommands.rs:{panic}  panic  lamp, fan  2  …");
+    wait::until("two rows", TIMEOUT, || {
+        let shown = shows_crashes(&cluster, &elves, &rows)?;
+        wait::check(shown.lines().filter(|line| line.contains("  ")).count() == 3, || shown)
+    })?;
+    for (name, ..) in &boards {
+        let callers = "… shared::commands::take…\n… shared::serial::listen…\n… embassy_executor::raw::…";
+        let shown = shows_crashes(&cluster, &[&elves[..], &[name]].concat(), callers)?;
+        println!("{shown}");
+    }
+
+    boards[..2].iter().for_each(|(.., board)| board.say("hang"));
+    shows_crashes(&cluster, &elves, "shared::commands::hang  hang  …  2  …").map(drop)
 }

@@ -267,9 +267,9 @@ impl Module {
             "hostile_load" | "mesh_proxy" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear"
             | "stale_health" => Some(600),
             "alerts" | "c_library" | "esp_idf" | "qemu_hostile" | "sim_churn" => Some(300),
+            "qemu_control" => Some(200),
             "metrics" => Some(120),
-            "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations" | "systemd_unit"
-            | "ui_states" => Some(100),
+            "interop_wan" | "lookups" | "server_kill" | "server_operations" | "systemd_unit" | "ui_states" => Some(100),
             "qemu_boot" | "ui_access" | "ui_acls" | "ui_history" | "ui_overview" => Some(60),
             _ => None,
         }

@@ -27,6 +27,9 @@ pub const FEATURES: [&str; 2] = [
 /// All crates except the reader of boards' logs, whose features would change the code under test.
 const WORKSPACE: [&str; 4] = ["--locked", "--workspace", "--exclude", "agent-log"];
 
+/// The small programs that the cross-crate tests start.
+pub const HELPERS: [&str; 6] = ["--package", "agent-log", "--package", "agent-clock", "--package", "agent-names"];
+
 /// Adds the cross-crate tests that only `--long` runs.
 pub const LONG: [&str; 2] = ["--features", "agent-tests/long"];
 
@@ -176,8 +179,7 @@ pub fn build(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<
 /// # Errors
 /// When something does not compile.
 pub fn build_started() -> Result<()> {
-    let helpers = ["--package", "agent-log", "--package", "agent-clock", "--package", "agent-names"];
-    step("what tests start beside it", cargo(&["build", "--locked"]).args(helpers))
+    step("what tests start beside it", cargo(&["build", "--locked"]).args(HELPERS))
 }
 
 /// The tests of `module` in what a test program prints with `--list`.

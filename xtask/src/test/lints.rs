@@ -60,6 +60,8 @@ fn run_on_host(is_whole_run: bool) -> Result<()> {
     }
     // With the flags of the tests, no crate is compiled again.
     ends.push(quietly("examples in the docs", all(&["test", "--doc", "--quiet"]).args(LONG)));
+    // With these packages, cargo reuses the crates that it has built for the cross-crate tests.
+    ends.push(quietly("tests of the decoder", cargo(&["test", "--locked", "--quiet"]).args(build::HELPERS)));
     ends.push(library_for_c("lints of the library for C", true));
     ends.push(deny::licences());
     ends.push(types());

@@ -1,4 +1,5 @@
-//! `cargo xtask demo`: a board of a secure cluster loses its power, causes an alert, returns and is restarted.
+//! `cargo xtask demo`: a board of a secure cluster loses its power, causes an alert, returns and is restarted. Another one
+//! crashes.
 
 use std::{
     fs::{self, Permissions},
@@ -12,6 +13,7 @@ use std::{
 
 use agent_testbed::{
     Result,
+    cli::has,
     cluster::Cluster,
     qemu::{Board, LM3S6965EVB},
     wait,
@@ -40,7 +42,7 @@ pub fn run(once: bool) -> Result<()> {
     say("Three servers start with TLS and ACLs. Three emulated boards with 64 KB of RAM join them.");
     let cluster = start_servers()?;
     let mut oven = start_board(&cluster, "oven", "kitchen")?;
-    let _pump = start_board(&cluster, "pump", "cellar")?;
+    let pump = start_board(&cluster, "pump", "cellar")?;
     let mut greenhouse = start_board(&cluster, "greenhouse", "garden")?;
     show_thermometers(&cluster, 3)?;
     wait::until("a healthy cluster", STEP_TIMEOUT, || cluster.manage(&["status", "-check"]))?;
@@ -61,6 +63,13 @@ pub fn run(once: bool) -> Result<()> {
     lictor(&cluster, &["device", "restart", "oven"])?;
     wait_for_history(&cluster, "requested")?;
     lictor(&cluster, &["history", "oven"])?;
+
+    next("The pump's firmware runs into a bug, and reports where:");
+    pump.crash("fault");
+    fs::copy(LM3S6965EVB.firmware(), cluster.path("firmware.elf"))?;
+    let crashes = ["device", "crashes", "-elf=firmware.elf"];
+    wait::until("the crash report", STEP_TIMEOUT, || has(&cluster.manage(&crashes)?, "undefined instruction"))?;
+    lictor(&cluster, &crashes)?;
 
     next("The greenhouse gets too warm:");
     greenhouse.set_sensor(TOO_WARM);
