@@ -9,8 +9,9 @@ use super::{Cause, Crash, CrashMemory, frames, release, scan};
 
 /// On a Cortex-M, a handler's return address is at least this (`EXC_RETURN`).
 const EXCEPTION_RETURN: u32 = 0xffff_ff00;
-/// The entry of a trap on RISC-V saves the registers, and then calls its handler. That call ends within so many bytes.
-const TRAP_ENTRY_BYTES: u32 = 64;
+/// The entry of a trap on RISC-V saves the registers, and then calls its handler. That call ends within so many bytes: in
+/// `riscv-rt` 0.16, after 80 for an exception, and after 64 for an interrupt.
+const TRAP_ENTRY_BYTES: u32 = 88;
 
 /// The registers of code that has crashed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
