@@ -73,9 +73,9 @@ pub(crate) fn recorder(memory: &'static CrashMemory) -> Recorder {
     unsafe { Recorder::new(memory, code(), RAM) }.with_trap_entries(entries.map(|entry| entry.addr() as u32))
 }
 
-/// The section `.text`, by the symbols that `log_ring!` also needs. It is empty if the firmware does not define them.
+/// The whole words of `.text`, by the symbols that `log_ring!` also needs. It is empty if the firmware does not define them.
 fn code() -> Range<u32> {
-    let (start, end);
+    let (start, end): (u32, u32);
     // SAFETY: it only computes addresses.
     unsafe {
         core::arch::asm!(
@@ -84,5 +84,6 @@ fn code() -> Range<u32> {
             out(reg) start, out(reg) end, options(pure, nomem, nostack),
         );
     }
-    start..end
+    // With compressed instructions, the section may end in the middle of a word.
+    start..end & !3
 }
