@@ -92,6 +92,7 @@ class Board:
                 offsets = re.findall(rb"Loaded app from partition at offset (0x[0-9a-f]+)", self.output)
                 self.booted = [slots.index(int(offset, 16)) for offset in offsets]
                 return
+            assert reason == "reset", (reason, self.machine.fault)
             cause = SOFTWARE
         raise AssertionError(f"the board restarts for ever: {self.log}, {self.output[-600:]}")
 
@@ -145,8 +146,8 @@ class Board:
 
     def hang(self):
         """Resets the chip in the way that the firmware has set for its watchdog."""
-        action, _, _ = self.machine.peripherals.watchdog()
-        self.start(WATCHDOG[action])
+        stages = self.machine.peripherals.watchdog()
+        self.start(next(WATCHDOG[action] for action, _ in stages if action in WATCHDOG))
 
     def _reset(self, cause):
         files = self.files

@@ -28,6 +28,18 @@ class InterruptLayout:
 
 
 @dataclass(frozen=True)
+class WatchdogInterrupt:
+    """The addresses of the registers for the RTC watchdog's interrupt, its bit in them, and its source."""
+
+    raw: int
+    status: int
+    enable: int
+    clear: int
+    bit: int
+    source: int
+
+
+@dataclass(frozen=True)
 class Chip:
     """What differs between the chips."""
 
@@ -44,6 +56,7 @@ class Chip:
     # Where the processor sees the pages of the flash that the MMU maps.
     flash_windows: list[int]
     interrupts: InterruptLayout
+    watchdog_interrupt: WatchdogInterrupt
     pin_count: int
     # The base addresses of peripherals.
     gpio: int
@@ -95,6 +108,14 @@ C3 = Chip(
         from_cpu_source=50,
         pin_source=16,
         timer_group_source=32,
+    ),
+    watchdog_interrupt=WatchdogInterrupt(
+        raw=0x6000_8044,
+        status=0x6000_8048,
+        enable=0x6000_8040,
+        clear=0x6000_804C,
+        bit=1 << 3,
+        source=27,
     ),
     pin_count=22,
     gpio=0x6000_4000,
@@ -152,6 +173,14 @@ C6 = Chip(
         from_cpu_source=22,
         pin_source=30,
         timer_group_source=51,
+    ),
+    watchdog_interrupt=WatchdogInterrupt(
+        raw=0x600B_1C24,
+        status=0x600B_1C28,
+        enable=0x600B_1C2C,
+        clear=0x600B_1C30,
+        bit=1 << 31,
+        source=18,
     ),
     pin_count=31,
     gpio=0x6009_1000,

@@ -7,6 +7,7 @@ leads on to the right one.
 
 from unicorn import riscv_const as cpu
 
+from exceptions import MIE
 from machine import RETURN_ADDRESS, Machine
 
 LINES = 32
@@ -14,8 +15,7 @@ SOFTWARE_INTERRUPTS = 4
 
 # The supervisor's external interrupt, which Unicorn lets us raise.
 CARRIER = 9
-# The bit of `mstatus` that enables interrupts, and that of `mcause` which marks one.
-MIE = 1 << 3
+# The bit of `mcause` that marks an interrupt.
 IS_INTERRUPT = 1 << 31
 
 

@@ -19,7 +19,7 @@ from unicorn.unicorn_py3.unicorn import uc_tlb_entry
 
 import radio
 from access_point import AccessPoint
-from chips import POWER_ON, SOFTWARE, WATCHDOG, Chip
+from chips import POWER_ON, SOFTWARE, Chip
 from clock import Clock
 from console import Console, say
 from elf import Elf
@@ -29,7 +29,8 @@ from machine import Machine
 from pins import ALL_HIGH, Pins
 from programs import Program, Programs
 from rom_flash import RomFlash
-from timers import Alarm, SystemTimer, Watchdog
+from timers import Alarm, SystemTimer
+from watchdog import Watchdog
 
 # At most so many bytes follow `Chip.ram`.
 ROM_VARIABLES = 0x2000
@@ -73,7 +74,7 @@ class LiveChip:
         self.interrupts = Interrupts(self.machine)
         self.system_timer = SystemTimer(self.machine, board.clock)
         self.alarm = Alarm(self.machine, board.clock, self.interrupts)
-        self.watchdog = Watchdog(self.machine, board.clock)
+        self.watchdog = Watchdog(self.machine, board.clock, self.interrupts)
         self.pins = Pins(self.machine, self.interrupts, board.levels)
         self.program: Program | None = None
         self.radio: radio.Radio | None = None
@@ -91,9 +92,11 @@ class LiveChip:
             self.board.flash.flash.changes.clear()
             if reason == "reset":
                 return SOFTWARE
-            if clock.now() >= self.watchdog.due:
+            if cause := self.watchdog.poll(clock.now()):
                 say(f"emulator: the watchdog fires at {self.machine.place(self.machine.uc.reg_read(UC_RISCV_REG_PC))}")
-                return WATCHDOG[self.watchdog.action]
+                return cause
+            if reason == "exception" and (fault := self.machine.fault):
+                say(f"emulator: exception {fault.cause} at {self.machine.place(fault.address)}, mtval={fault.value:#x}")
             if reason == "entry":
                 self._prepare_firmware()
             if reason == "interrupt":

@@ -4,24 +4,37 @@ import ctypes
 import hashlib
 from collections.abc import Callable
 
-from unicorn import UC_ARCH_RISCV, UC_HOOK_CODE, UC_HOOK_INTR, UC_MODE_RISCV32, UC_PROT_ALL
+from unicorn import (
+    UC_ARCH_RISCV,
+    UC_ERR_INSN_INVALID,
+    UC_HOOK_CODE,
+    UC_HOOK_INTR,
+    UC_HOOK_MEM_UNMAPPED,
+    UC_MODE_RISCV32,
+    UC_PROT_ALL,
+)
 from unicorn.riscv_const import UC_RISCV_REG_A0, UC_RISCV_REG_PC, UC_RISCV_REG_RA, UC_RISCV_REG_SP, UC_RISCV_REG_X0
 from unicorn.unicorn_py3.unicorn import Uc, UcError
 
+import exceptions
 import peripherals
 from chips import Chip
 from elf import Elf
+from exceptions import ACCESS_FAULTS, BREAKPOINT, ILLEGAL_INSTRUCTION, Fault
 from flash import Flash
 
 RTC_MEMORY = 0x5000_0000
 FLASH_WINDOW_SIZE = 16 << 20
 # No test gets here otherwise, because the emulation begins at the ROM's `main`.
 RETURN_ADDRESS = 0x4000_0000
+# Unicorn needs an address at which to stop. No instruction has an odd one.
+NOWHERE = 1
 # A run takes seconds. This limit only ends one that hangs.
 TIMEOUT_SECONDS = 120
 
-ILLEGAL_INSTRUCTION = 2
 SYSTEM_OPCODE = 0x73
+# The long form of `unimp` is a write to a read-only control register.
+UNIMP = 0xC000_1073
 CYCLE_COUNTERS = (0x7E2, 0x802)
 
 # Functions of the ROM that only wait, or that control hardware which is not emulated.
@@ -46,7 +59,7 @@ Handler = Callable[[int, int, int, int], int | None]
 
 
 class Stuck(Exception):
-    """The processor has crashed, or hangs."""
+    """The processor hangs, or has no handler for an exception."""
 
 
 class Machine:
@@ -58,10 +71,13 @@ class Machine:
         self.chip = chip
         self.programs = programs
         self.stop_reason: str | None = None
+        # The exception that has ended the last run.
+        self.fault: Fault | None = None
         self.uc = Uc(UC_ARCH_RISCV, UC_MODE_RISCV32)
         self.peripherals = peripherals.Peripherals(chip, flash, reset_cause, self._map_page, lambda: self.stop("reset"))
         self._map_memory(rtc_memory)
         self.uc.hook_add(UC_HOOK_INTR, self._on_exception)
+        self.uc.hook_add(UC_HOOK_MEM_UNMAPPED, self._on_access_fault)
         rom = programs[0]
         for address, data in rom.contents:
             self.uc.mem_write(address, data)
@@ -72,7 +88,7 @@ class Machine:
         self.stop_at(RETURN_ADDRESS, "returned")
 
     def run(self) -> str:
-        """Runs until something calls `stop`, and returns the reason."""
+        """Runs until something calls `stop`, and returns the reason. An exception has the reason "exception"."""
         reason = self.resume(TIMEOUT_SECONDS)
         if reason is None:
             raise self._stuck("the processor hangs")
@@ -81,10 +97,17 @@ class Machine:
     def resume(self, timeout_seconds: int = 0) -> str | None:
         """Like `run`, but returns None if the processor waits for an interrupt, or after a timeout other than 0."""
         self.stop_reason = None
+        self.fault = None
         try:
-            self.uc.emu_start(self.uc.reg_read(UC_RISCV_REG_PC), 0, timeout=timeout_seconds * 1_000_000)
+            self.uc.emu_start(self.uc.reg_read(UC_RISCV_REG_PC), NOWHERE, timeout=timeout_seconds * 1_000_000)
         except UcError as error:
-            raise self._stuck(str(error)) from None
+            # Unicorn reports `ebreak` with this error.
+            if error.errno == UC_ERR_INSN_INVALID:
+                self.fault = Fault(BREAKPOINT, self.uc.reg_read(UC_RISCV_REG_PC))
+            if not self.fault:
+                raise self._stuck(str(error)) from None
+        if self.fault:
+            self._enter_handler(self.fault)
         return self.stop_reason
 
     def stop(self, reason: str) -> None:
@@ -182,14 +205,32 @@ class Machine:
         for name in replacements.keys() & symbols.keys():
             self.replace(symbols[name], replacements[name])
 
+    def _enter_handler(self, fault: Fault) -> None:
+        if exceptions.handler(self.uc) in (0, fault.address):
+            raise self._stuck(f"exception {fault.cause} has no handler")
+        fault.enter_handler(self.uc)
+        self.stop_reason = "exception"
+
+    def _on_access_fault(self, uc: Uc, access: int, address: int, *_: object) -> bool:
+        self.fault = Fault(ACCESS_FAULTS[access], uc.reg_read(UC_RISCV_REG_PC), address)
+        return False
+
     def _on_exception(self, uc: Uc, cause: int, _data: object) -> None:
-        """Emulates an access to a control register that only Espressif's cores have. The PC is already behind it."""
-        instruction = int.from_bytes(self.read(uc.reg_read(UC_RISCV_REG_PC) - 4, 4), "little")
-        if cause != ILLEGAL_INSTRUCTION or instruction & 0x7F != SYSTEM_OPCODE or not instruction >> 12 & 7:
-            raise self._stuck(f"exception {cause}")
+        """Unicorn has added 4 to the PC, also for a compressed instruction."""
+        address = uc.reg_read(UC_RISCV_REG_PC) - 4
+        instruction = int.from_bytes(self.read(address, 4), "little")
+        has_control_register = instruction & 0x7F == SYSTEM_OPCODE and instruction >> 12 & 7
+        if cause == ILLEGAL_INSTRUCTION and has_control_register and instruction != UNIMP:
+            self._access_control_register(instruction)
+        else:
+            self.fault = exceptions.at_instruction(cause, address, instruction)
+            uc.emu_stop()
+
+    def _access_control_register(self, instruction: int) -> None:
+        """Emulates the control registers that only Espressif's cores have."""
         if destination := instruction >> 7 & 31:
             value = self.peripherals.advance(16_000) if instruction >> 20 in CYCLE_COUNTERS else 0
-            uc.reg_write(UC_RISCV_REG_X0 + destination, value)
+            self.uc.reg_write(UC_RISCV_REG_X0 + destination, value)
 
     def _stuck(self, what: str) -> Stuck:
         place = self.place(self.uc.reg_read(UC_RISCV_REG_PC))

@@ -30,6 +30,11 @@ TIMER_UPDATE = (0x04, 0x08)
 TIMER_VALID = 1 << 29
 TIMER_LOW = 0x44
 
+# The RTC watchdog's first register has this bit, and the action of each stage. A timeout for each stage follows it.
+WATCHDOG_IS_ON = 1 << 31
+WATCHDOG_ACTIONS = ["off", "interrupt", "reset CPU", "reset core", "reset system"]
+WATCHDOG_STAGES = 4
+
 # An offset in the USB serial port.
 USB_STATUS = 0x04
 USB_HAS_ROOM = 1 << 1
@@ -118,16 +123,18 @@ class Peripherals:
         self.ticks = self.ticks + ticks & 0xFFFF_FFFF
         return self.ticks
 
-    def watchdog(self) -> tuple[str, str, int] | None:
-        """Returns the actions of the RTC watchdog's first two stages and its seconds, or None if it is off."""
-        config, timeout = (self.registers.get(self.chip.watchdog_config + offset, 0) for offset in (0, 4))
-        names = ["off", "interrupt", "reset CPU", "reset core", "reset system"]
-        # The hardware doubles the timeout of the first stage.
-        return (
-            (names[config >> 28 & 7], names[config >> 25 & 7], round(2 * timeout / SLOW_CLOCK_HZ))
-            if config >> 31
-            else None
-        )
+    def watchdog(self) -> list[tuple[str, float]]:
+        """Returns the action and the seconds of each stage of the RTC watchdog. While it is off, there are none."""
+        config = self.get(self.chip.watchdog_config)
+        if not config & WATCHDOG_IS_ON:
+            return []
+        stages = []
+        for stage in range(WATCHDOG_STAGES):
+            action = WATCHDOG_ACTIONS[config >> 28 - 3 * stage & 7]
+            ticks = self.get(self.chip.watchdog_config + 4 + 4 * stage)
+            # The hardware doubles the timeout of the first stage.
+            stages.append((action, (2 * ticks if stage == 0 else ticks) / SLOW_CLOCK_HZ))
+        return stages
 
     def _calibration(self) -> int:
         config = self.registers.get(self.chip.timer_group + CALIBRATION_CONFIG, 0)

@@ -4,14 +4,19 @@
 """
 
 import argparse
+import struct
 import sys
 import unittest
 from pathlib import Path
 
+from unicorn import riscv_const as cpu
+
+import exceptions
 import layout
 from board import Board, Files
 from chips import C6, CHIPS
 from flash import SECTOR, Flash
+from machine import RTC_MEMORY
 
 # As in `agent-embedded/src/update/crashes.rs`.
 CRASH_LOOP = 5
@@ -87,8 +92,9 @@ class FirstStart(Case):
         self.assertEqual((radio.is_started, radio.ssid, radio.country), (True, b"workshop", b"DE"))
 
     def test_the_watchdog_runs_before_the_radio_starts(self):
-        actions = ("reset core", "reset system") if files.chip is C6 else ("reset system", "off")
-        self.assertEqual(started().machine.peripherals.watchdog(), (*actions, 30))
+        first_reset = "reset core" if files.chip is C6 else "reset system"
+        stages = [(action, round(seconds)) for action, seconds in started().machine.peripherals.watchdog()]
+        self.assertEqual(stages[:3], [("interrupt", 30), (first_reset, 1), ("reset system", 15)])
 
     def test_the_radio_of_a_c6_is_reset_before_its_start_and_before_a_restart(self):
         for restart in (Board.restart, Board.panic):
@@ -102,6 +108,40 @@ class FirstStart(Case):
         # The ranges and the formula are those of ESP-IDF's driver.
         for dac, offset, raw in [(7, -1, 150), (15, 0, 150), (15, 0, 60), (11, 1, 90)]:
             self.assertAlmostEqual(board.temperature(dac, raw), 0.4386 * raw - 27.88 * offset - 20.52, delta=1.5)
+
+
+class Exceptions(Case):
+    """The processor enters the firmware's handler, which writes a crash report."""
+
+    # Free memory for a test's instruction, and an address without memory.
+    CODE = RTC_MEMORY + 0x1000
+    NO_MEMORY = 0xF000_0000
+    # Where the report is, and its words for the format and kind, `mcause`, `mtval` and `mepc` (`agent_core::crash`).
+    REPORT = RTC_MEMORY + 28
+    REPORT_WORDS = struct.Struct("<8xI16x2I12xI")
+    RISC_V_KIND = 0x0401
+
+    def test_each_one_is_reported_with_its_cause_value_and_address(self):
+        for name, code, cause, value, address in [
+            ("c.unimp", "0000", exceptions.ILLEGAL_INSTRUCTION, 0, self.CODE),
+            ("unimp", "731000c0", exceptions.ILLEGAL_INSTRUCTION, 0xC000_1073, self.CODE),
+            ("c.ebreak", "0290", exceptions.BREAKPOINT, 0, self.CODE),
+            ("ecall", "73000000", exceptions.MACHINE_CALL, 0, self.CODE),
+            ("lw a1, 4(a0)", "4c41", exceptions.LOAD_ACCESS_FAULT, self.NO_MEMORY + 4, self.CODE),
+            ("sw a1, 8(a0)", "0cc5", exceptions.STORE_ACCESS_FAULT, self.NO_MEMORY + 8, self.CODE),
+            ("jr zero", "67000000", exceptions.INSTRUCTION_ACCESS_FAULT, 0, 0),
+        ]:
+            with self.subTest(name):
+                machine = started().machine
+                # The `nop` shows that the address is that of the instruction, and not that of its block.
+                machine.write(self.CODE - 2, bytes.fromhex(f"0100 {code} ffff"))
+                machine.uc.reg_write(cpu.UC_RISCV_REG_MSTATUS, exceptions.MIE)
+                self.assertEqual(machine.call(self.CODE - 2, self.NO_MEMORY), "exception")
+                self.assertEqual(machine.uc.reg_read(cpu.UC_RISCV_REG_PC), files.firmware.symbols["_vector_table"])
+                self.assertEqual(machine.uc.reg_read(cpu.UC_RISCV_REG_MSTATUS), exceptions.MPIE | exceptions.MPP)
+                self.assertEqual(machine.run(), "reset")
+                report = self.REPORT_WORDS.unpack(machine.read(self.REPORT, self.REPORT_WORDS.size))
+                self.assertEqual(report, (self.RISC_V_KIND, cause, value, address))
 
 
 class Trial(Case):

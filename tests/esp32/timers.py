@@ -24,9 +24,6 @@ COUNTS = 1 << 31
 ALARM_IS_ON = 1 << 10
 INITIAL_CONFIG = 0x6000_2000
 
-# The offset of the watchdog's register for feeding from its first one.
-FEED = 0x14
-
 
 class SystemTimer:
     """The counter behind `Instant::now`. It has no alarms."""
@@ -112,31 +109,3 @@ class Alarm:
             selector, bit, hertz_without, hertz_with = self.chip.timer_group_clock
             hertz = (hertz_with if self.registers.get(selector, 0) & bit else hertz_without) / divider
             self.due = self.loaded_at + (self._get_pair(ALARM) - self._get_pair(LOAD_VALUE)) / hertz
-
-
-class Watchdog:
-    """The first stage of the RTC watchdog. Its write protection is ignored."""
-
-    def __init__(self, machine: Machine, clock: Clock) -> None:
-        self.peripherals = machine.peripherals
-        self.clock = clock
-        self.fed_at = clock.now()
-        # When it resets the chip, and how.
-        self.due = math.inf
-        self.action = "off"
-        config = machine.chip.watchdog_config
-        self.peripherals.writers |= {
-            config: lambda _: self._arm(),
-            config + 4: lambda _: self._arm(),
-            config + FEED: lambda _: self._feed(),
-        }
-
-    def _feed(self) -> None:
-        self.fed_at = self.clock.now()
-        self._arm()
-
-    def _arm(self) -> None:
-        if self.action == "off":
-            self.fed_at = self.clock.now()
-        self.action, _, seconds = self.peripherals.watchdog() or ("off", "off", 0)
-        self.due = self.fed_at + seconds if self.action.startswith("reset") else math.inf
