@@ -5,17 +5,8 @@ import math
 import os
 from dataclasses import dataclass
 
-from unicorn import (
-    UC_HOOK_CODE,
-    UC_HOOK_TLB_FILL,
-    UC_MEM_FETCH,
-    UC_PROT_EXEC,
-    UC_PROT_READ,
-    UC_PROT_WRITE,
-    UC_TLB_VIRTUAL,
-)
+from unicorn import UC_HOOK_CODE
 from unicorn.riscv_const import UC_RISCV_REG_PC
-from unicorn.unicorn_py3.unicorn import uc_tlb_entry
 
 import radio
 from access_point import AccessPoint
@@ -32,8 +23,6 @@ from rom_flash import RomFlash
 from timers import Alarm, SystemTimer
 from watchdog import Watchdog
 
-# At most so many bytes follow `Chip.ram`.
-ROM_VARIABLES = 0x2000
 # The longest time for which busy firmware gets no frame and no alarm, if it reads the time.
 SLICE_SECONDS = 0.01
 
@@ -69,7 +58,6 @@ class LiveChip:
         self.machine.write(chip.ram.start, ram)
         self.machine.peripherals.registers[chip.mac_address] = chip.initial[chip.mac_address] & ~0xFF | board.number
         self.machine.peripherals.noise.seed()
-        self._speed_up_stores()
         board.flash.install(self.machine, board.rom.symbols)
         self.interrupts = Interrupts(self.machine)
         self.system_timer = SystemTimer(self.machine, board.clock)
@@ -113,18 +101,6 @@ class LiveChip:
         """Another thread must call this regularly, for firmware that hangs without ever reading the time."""
         if self.board.clock.now() >= self.watchdog.due:
             self.machine.stop("watchdog")
-
-    def _speed_up_stores(self) -> None:
-        """At each store to an executable page, Unicorn looks for code to discard. So none is also writable."""
-
-        def fill(_uc: object, address: int, access: int, entry: uc_tlb_entry, _data: object) -> bool:
-            entry.paddr = address
-            entry.perms = UC_PROT_READ | (UC_PROT_EXEC if access == UC_MEM_FETCH else UC_PROT_WRITE)
-            return True
-
-        ram = self.board.chip.ram
-        self.machine.uc.ctl_set_tlb_mode(UC_TLB_VIRTUAL)
-        self.machine.uc.hook_add(UC_HOOK_TLB_FILL, fill, begin=ram.start, end=ram.stop + ROM_VARIABLES)
 
     def _prepare_firmware(self) -> None:
         """The boot loader has jumped into the flash. Hooks leave the code as it is, so its checksum stays right."""

@@ -10,11 +10,17 @@ from unicorn import (
     UC_HOOK_CODE,
     UC_HOOK_INTR,
     UC_HOOK_MEM_UNMAPPED,
+    UC_HOOK_TLB_FILL,
+    UC_MEM_FETCH,
     UC_MODE_RISCV32,
     UC_PROT_ALL,
+    UC_PROT_EXEC,
+    UC_PROT_READ,
+    UC_PROT_WRITE,
+    UC_TLB_VIRTUAL,
 )
 from unicorn.riscv_const import UC_RISCV_REG_A0, UC_RISCV_REG_PC, UC_RISCV_REG_RA, UC_RISCV_REG_SP, UC_RISCV_REG_X0
-from unicorn.unicorn_py3.unicorn import Uc, UcError
+from unicorn.unicorn_py3.unicorn import Uc, UcError, uc_tlb_entry
 
 import exceptions
 import peripherals
@@ -25,6 +31,8 @@ from flash import Flash
 
 RTC_MEMORY = 0x5000_0000
 FLASH_WINDOW_SIZE = 16 << 20
+# At most so many bytes follow `Chip.ram`.
+ROM_VARIABLES = 0x2000
 # No test gets here otherwise, because the emulation begins at the ROM's `main`.
 RETURN_ADDRESS = 0x4000_0000
 # Unicorn needs an address at which to stop. No instruction has an odd one.
@@ -76,6 +84,7 @@ class Machine:
         self.uc = Uc(UC_ARCH_RISCV, UC_MODE_RISCV32)
         self.peripherals = peripherals.Peripherals(chip, flash, reset_cause, self._map_page, lambda: self.stop("reset"))
         self._map_memory(rtc_memory)
+        self._speed_up_stores()
         self.uc.hook_add(UC_HOOK_INTR, self._on_exception)
         self.uc.hook_add(UC_HOOK_MEM_UNMAPPED, self._on_access_fault)
         rom = programs[0]
@@ -177,12 +186,26 @@ class Machine:
         for buffer, (size, views) in zip(self.buffers, self.chip.memory):
             for address, offset in views.items():
                 self.uc.mem_map_ptr(address, size - offset, UC_PROT_ALL, ctypes.addressof(buffer) + offset)
+        self.buffers.append(rtc_memory)
         self.uc.mem_map_ptr(RTC_MEMORY, len(rtc_memory), UC_PROT_ALL, ctypes.addressof(rtc_memory))
         for window in self.chip.flash_windows:
             self.uc.mem_map(window, FLASH_WINDOW_SIZE)
         for block in filter(None, [peripherals.REGISTERS, self.chip.core_registers]):
             base = block.start
             self.uc.mmio_map(base, len(block), self.peripherals.read, base, self.peripherals.write, base)
+
+    def _speed_up_stores(self) -> None:
+        """At each store to an executable page, Unicorn looks for code to discard. So none is also writable."""
+
+        def fill(_uc: object, address: int, access: int, entry: uc_tlb_entry, _data: object) -> bool:
+            entry.paddr = address
+            entry.perms = UC_PROT_READ | (UC_PROT_EXEC if access == UC_MEM_FETCH else UC_PROT_WRITE)
+            return True
+
+        ram = self.chip.ram
+        # This also turns off Unicorn's memory protection, whose faults do not tell their address.
+        self.uc.ctl_set_tlb_mode(UC_TLB_VIRTUAL)
+        self.uc.hook_add(UC_HOOK_TLB_FILL, fill, begin=ram.start, end=ram.stop + ROM_VARIABLES)
 
     def _map_page(self, offset: int, data: bytes) -> None:
         for window in self.chip.flash_windows:
