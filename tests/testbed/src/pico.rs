@@ -235,6 +235,16 @@ impl Pico {
         self.tell("fault")
     }
 
+    /// Restarts the board. It then takes a hard fault once in `gap` instructions, at random, and the emulator undoes each. Returns
+    /// the file that gets a line for each: the firmware's report, the address, and the true callers, all hexadecimal.
+    ///
+    /// # Errors
+    /// When the emulator has ended.
+    pub fn sample_faults(&mut self, seed: u32, gap: u32) -> Result<PathBuf> {
+        self.tell(&format!("sample {seed} {gap}"))?;
+        Ok(self.folder.path().join("samples"))
+    }
+
     fn tell(&mut self, line: &str) -> Result<()> {
         let input = self.emulator.stdin.as_mut().ok_or("its input is a pipe")?;
         Ok(input.write_all(format!("{line}\n").as_bytes())?)
