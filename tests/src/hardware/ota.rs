@@ -15,6 +15,8 @@ use crate::{
     cli::{Cli, output},
     cluster::{Builder, Cluster, Node},
     dns,
+    pages::has_lines,
+    peers::root,
     pico::Pico,
     releases::Owner,
     subject::Program,
@@ -27,6 +29,15 @@ pub const NUMBER: u8 = 5;
 pub const WIFI: Wifi<'static> = Wifi { name: "north wing", password: "correct horse" };
 /// The service of the default firmware in DNS.
 pub const SERVICE: &str = "thermo.service.consul";
+/// How long a crash report may take, with the watchdog's timeout and a restart on a busy machine.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Returns the place of `text` in the faults of the test firmware, such as `faults.rs:21`.
+pub fn place_of_fault(text: &str) -> Result<String> {
+    let source = fs::read_to_string(root().join("boards/shared/src/faults.rs"))?;
+    let index = source.lines().position(|line| line.contains(text)).ok_or_else(|| format!("no line has {text}"))?;
+    Ok(format!("faults.rs:{}", index + 1))
+}
 
 /// Returns settings for a cluster with an emulated Pico, which may answer late if the machine is busy.
 pub fn patient_probes() -> Value {
@@ -103,6 +114,14 @@ impl Site {
     /// Our commands with the management token, also if the servers are Consul's.
     pub fn lictor(&self) -> Result<Cli> {
         self.cluster.manager().with_program(Program::Lictor)
+    }
+
+    /// Waits until `device crashes` with these arguments prints the `lines` of [`has_lines`]. Returns all that it prints.
+    pub fn shows_crashes(&self, args: &[&str], lines: &str) -> Result<String> {
+        wait::until("the crashes", REPORT_TIMEOUT, || {
+            let shown = self.cluster.manage(&[&["device", "crashes"], args].concat()[..])?;
+            has_lines(&shown, lines).map(|()| shown)
+        })
     }
 
     /// Runs `device update`, which must succeed.

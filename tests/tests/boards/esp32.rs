@@ -1,20 +1,23 @@
 //! The firmware of the ESP32 boards with a network, in the secure cluster. The radio is not emulated: see `tests/esp32/radio.py`.
 
+mod crashes;
+
 use std::{fs, time::Duration};
 
 use agent_embedded::provision::Wifi;
 use agent_tests::{
     Result,
-    cli::{has, is_refused},
+    cli::{Outcome, has},
     cluster::{Cluster, Status},
     esp32::{self, Esp32, Model, Tools},
     ether::Conditions,
     firmware,
     hardware::{
         self, Emulated,
-        ota::{NUMBER, Site, WIFI, wait_for_answer},
+        ota::{NUMBER, Site, WIFI, place_of_fault, wait_for_answer},
     },
     http::text,
+    pages::has_lines,
     releases::Fault,
     wait,
 };
@@ -120,8 +123,18 @@ fn rolls_back_a_release_that_panics_and_one_that_hangs(model: Model) -> Result<(
     assert!(!members.contains(NODE), "{members}");
     site.is_found()?;
 
-    for (number, fault, reset) in [(1, Fault::Panics, "software"), (2, Fault::Hangs, "watchdog")] {
-        is_refused(site.roll_out(&site.owner.sign_faulty(model.name, fault, number)?), "It has release 0 again")?;
+    let panic = format!("{}: panic", place_of_fault("a fault of this release")?);
+    for (number, fault, reset, crash) in
+        [(1, Fault::Panics, "software", panic.as_str()), (2, Fault::Hangs, "watchdog", "shared::faults::hang: hang")]
+    {
+        let release = site.owner.sign_faulty(model.name, fault, number)?;
+        let failed = Outcome::of(site.lictor()?.command("device update -watch=5s").arg(release))?;
+        assert_ne!(failed.code, 0, "{failed:?}");
+        has(&failed.text(), "It has release 0 again")?;
+        let backtrace = format!("Release {number} has crashed on {NODE} in {crash}\n… shared::faults::spoil…");
+        has_lines(&failed.text(), &backtrace)?;
+        // The update has kept the ELF file.
+        site.shows_crashes(&[NODE], &format!("{crash}, release {number}, once, …\n… shared::faults::spoil…"))?;
         has_logged(&board, &format!("starts release {number} in slot 1"), 1)?;
         site.is_healthy_with(&[("release", "0"), ("update", &format!("{number} returned")), ("reset", reset)])?;
     }
