@@ -235,14 +235,23 @@ impl Pico {
         self.tell("fault")
     }
 
-    /// Restarts the board. It then takes a hard fault once in `gap` instructions, at random, and the emulator undoes each. Returns
-    /// the file that gets a line for each: the firmware's report, the address, and the true callers, all hexadecimal.
+    /// Restarts the board, and lets the emulator follow its calls. Returns the file that gets a line for each fault of
+    /// [`Pico::sample_faults`]: the firmware's report, the address, and the true callers, all hexadecimal.
     ///
     /// # Errors
     /// When the emulator has ended.
-    pub fn sample_faults(&mut self, seed: u32, gap: u32) -> Result<PathBuf> {
-        self.tell(&format!("sample {seed} {gap}"))?;
+    pub fn restart_traced(&mut self, seed: u32) -> Result<PathBuf> {
+        self.tell(&format!("trace {seed}"))?;
         Ok(self.folder.path().join("samples"))
+    }
+
+    /// After [`Pico::restart_traced`], lets the board take a hard fault once in `gap` instructions, at random. The emulator
+    /// undoes each.
+    ///
+    /// # Errors
+    /// When the emulator has ended.
+    pub fn sample_faults(&mut self, gap: u32) -> Result<()> {
+        self.tell(&format!("sample {gap}"))
     }
 
     fn tell(&mut self, line: &str) -> Result<()> {
