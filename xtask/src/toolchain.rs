@@ -84,7 +84,7 @@ impl Toolchain {
     /// When no compiler has the source of `core`, the compiler does not know the target, or the target's description
     /// cannot be written.
     pub fn cargo_for_size(self, target: &str, std: &str, args: &[&str]) -> Result<Command> {
-        let mut command = self.cargo_without_frame_pointer(target, std, args)?;
+        let mut command = self.cargo_for_scans(target, std, args)?;
         let mut flags = String::from("['-Zunstable-options', '-Cpanic=immediate-abort'");
         if target == SMALLEST {
             SIZE_OPTIONS.iter().for_each(|option| flags += &format!(", '-Cllvm-args={option}'"));
@@ -96,6 +96,22 @@ impl Toolchain {
         flags += "]";
         command.args(["--config", &format!("target.{target}.rustflags={flags}")]);
         command.env("CARGO_UNSTABLE_BUILD_STD_FEATURES", "optimize_for_size");
+        Ok(command)
+    }
+
+    /// [`Toolchain::cargo_without_frame_pointer`] for firmware whose crash reports have a scan of the stack.
+    ///
+    /// A function that never returns only saves its return address if the compiler makes unwind tables. Otherwise the
+    /// backtrace of a panic would lack its callers. The linker script drops those tables.
+    ///
+    /// # Errors
+    ///
+    /// As [`Toolchain::cargo_for_size`].
+    pub fn cargo_for_scans(self, target: &str, std: &str, args: &[&str]) -> Result<Command> {
+        let mut command = self.cargo_without_frame_pointer(target, std, args)?;
+        if target.starts_with("thumb") {
+            command.args(["--config", &format!("target.{target}.rustflags=['-Cforce-unwind-tables=yes']")]);
+        }
         Ok(command)
     }
 

@@ -331,7 +331,7 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
     for (elf, slot) in [(elf.clone(), "")].into_iter().chain(second) {
         let (toolchain, args) = (Toolchain::find(board.target)?, &["rustc", "--locked", "--release"]);
         let mut build = match board.for_size {
-            true if board.locates_panics() => toolchain.cargo_without_frame_pointer(board.target, board.std, args)?,
+            true if board.locates_panics() => toolchain.cargo_for_scans(board.target, board.std, args)?,
             true => toolchain.cargo_for_size(board.target, board.std, args)?,
             false => toolchain.cargo(board.target, board.std, args),
         };
