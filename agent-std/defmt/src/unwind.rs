@@ -46,6 +46,8 @@ pub struct Caller {
 /// The frame of a function, at one of its instructions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame {
+    /// The address of the function.
+    pub function: u32,
     /// Its bytes. `None`: the table measures them from the frame pointer, which no report has.
     pub size: Option<u32>,
     /// How far below its end the return address is. `None`: that is still in its register.
@@ -85,9 +87,16 @@ pub fn callers(report: &Report, code_at: impl Fn(u32) -> Code) -> Vec<Caller> {
         // This is a handler, and the walk has found the callers of the code that it has interrupted.
         return callers;
     }
-    if let Some((caller, size)) = in_register.filter(|_| code_at(call_before(report.lr)) != Code::Outside) {
+    let of_register = code_at(call_before(report.lr));
+    let is_call = match (code, of_register) {
+        (_, Code::Outside) => false,
+        // The function's own call has returned. Some tables do not show that it has overwritten the register.
+        (Code::Known(own), Code::Known(caller)) => own.function != caller.function,
+        _ => true,
+    };
+    if let Some((caller, size)) = in_register.filter(|_| is_call) {
         callers.push(caller);
-        (code, depth) = (code_at(call_before(report.lr)), size);
+        (code, depth) = (of_register, size);
     }
     if !report.is_scan {
         callers.extend(report.words.iter().map(|(address, _)| certain(*address)));
@@ -192,7 +201,8 @@ impl<'a, S: UnwindSection<Bytes<'a>>> Table<'a, S> {
             None | Some(RegisterRule::SameValue) => None,
             Some(_) => return None,
         };
-        Some(Frame { size: size.map(u32::from), return_below_end, is_in_prologue })
+        let function = entry.initial_address().try_into().ok()?;
+        Some(Frame { function, size: size.map(u32::from), return_below_end, is_in_prologue })
     }
 }
 
@@ -203,10 +213,10 @@ mod tests {
     /// Each function has 256 bytes of code. The first one is a leaf, the fifth one has no table, and then the code ends. The
     /// others have a prologue of 4 bytes.
     fn code_at(address: u32) -> Code {
-        let is_in_prologue = address % 256 < 4;
+        let (function, is_in_prologue) = (address & !0xff, address & 0xff < 4);
         match address >> 8 {
-            1 => Code::Known(Frame { size: Some(8), return_below_end: None, is_in_prologue: false }),
-            2..=4 => Code::Known(Frame { size: Some(32), return_below_end: Some(4), is_in_prologue }),
+            1 => Code::Known(Frame { function, size: Some(8), return_below_end: None, is_in_prologue: false }),
+            2..=4 => Code::Known(Frame { function, size: Some(32), return_below_end: Some(4), is_in_prologue }),
             5 => Code::Unknown,
             _ => Code::Outside,
         }
@@ -223,6 +233,12 @@ mod tests {
         assert_eq!(found("walk,210,411,311:0"), ["311"]);
         assert_eq!(found("walk,0,211,311:0"), ["211?", "311"]);
         assert_eq!(found("walk,110,fffffff9"), [""; 0]);
+    }
+
+    #[test]
+    fn a_return_into_the_same_function_is_no_caller() {
+        assert_eq!(found("walk,120,111,311:0"), ["311"]);
+        assert_eq!(found("walk,202,221,311:0"), ["311"]);
     }
 
     #[test]
