@@ -2,6 +2,7 @@
 //! holds for calls that older servers forward, and for a board's token outside the channel.
 
 pub(crate) mod node_id;
+pub(crate) mod outputs;
 pub(crate) mod quota;
 pub(crate) mod site;
 

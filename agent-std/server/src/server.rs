@@ -45,7 +45,7 @@ use super::{endpoint, snapshot};
 use crate::{
     acl::tokens::ServerTokens,
     board_requests::BoardRequests,
-    board_writes::quota::Quotas,
+    board_writes::{outputs::Outputs, quota::Quotas},
     crash_reports::CrashReports,
     leader::Members,
     remote::RemoteBoards,
@@ -147,6 +147,8 @@ pub(super) struct Shared {
     pub crash_reports: CrashReports,
     /// The quotas of boards. Used on the leader only.
     pub quotas: Quotas,
+    /// The new outputs of boards that wait for their write. Used on the leader only.
+    pub outputs: Outputs,
     /// The order of agents' writes. Used on the leader only.
     pub write_order: WriteOrder,
     /// Health of the servers. Used on the leader only.
@@ -192,6 +194,7 @@ impl Server {
                 board_requests: BoardRequests::default(),
                 crash_reports: CrashReports::default(),
                 quotas: Quotas::default(),
+                outputs: Outputs::default(),
                 write_order: WriteOrder::default(),
                 health: Mutex::default(),
                 name_conflicts: Mutex::default(),

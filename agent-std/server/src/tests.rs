@@ -10,6 +10,7 @@ mod leader;
 mod limits;
 mod locks;
 mod mesh;
+mod outputs;
 mod plots;
 mod replaced;
 mod rights;

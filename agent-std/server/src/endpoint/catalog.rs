@@ -113,6 +113,7 @@ async fn register_for_board(
         let entry = state.node(&request.node).ok_or_else(board_writes::denied)?;
         request.node_meta = entry.node.meta.clone().or(request.node_meta);
     }
+    let outputs = if is_allowed && request.sequence == 0 { state.new_outputs(&request) } else { None };
     let command = if is_allowed {
         Some(Command::Register(Box::new(request)))
     } else {
@@ -125,9 +126,13 @@ async fn register_for_board(
         let shared = Arc::clone(call.shared);
         // The turn must last until the command is applied, even if the caller hangs up.
         let written = tokio::spawn(async move {
-            let outcome = shared.propose(command).await;
-            drop(turn);
-            outcome
+            let _turn = turn;
+            if let Some(checks) = outputs
+                && shared.write_outputs(checks).await
+            {
+                return Ok(());
+            }
+            shared.propose(command).await.map(drop)
         });
         written.await.map_err(|_| RpcError::NoLeader)??;
     }

@@ -31,6 +31,7 @@ mod kv;
 mod listed;
 mod load;
 mod machine;
+mod outputs;
 mod query;
 mod read;
 mod read_ahead;
