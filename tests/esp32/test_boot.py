@@ -14,9 +14,12 @@ from unicorn import riscv_const as cpu
 import exceptions
 import layout
 from board import Board, Files
-from chips import C6, CHIPS
+from chips import C6, CHIPS, WATCHDOG
+from clock import Clock
 from flash import SECTOR, Flash
+from interrupts import Interrupts
 from machine import RTC_MEMORY
+from watchdog import Watchdog
 
 # As in `agent-embedded/src/update/crashes.rs`.
 CRASH_LOOP = 5
@@ -142,6 +145,31 @@ class Exceptions(Case):
                 self.assertEqual(machine.run(), "reset")
                 report = self.REPORT_WORDS.unpack(machine.read(self.REPORT, self.REPORT_WORDS.size))
                 self.assertEqual(report, (self.RISC_V_KIND, cause, value, address))
+
+
+class Stages(Case):
+    """The emulator's watchdog, with the timeouts that the firmware has set."""
+
+    def watchdog(self, first_action):
+        """Returns a watchdog whose first stage has the action with this number."""
+        machine = started().machine
+        watchdog = Watchdog(machine, Clock(), Interrupts(machine))
+        address = files.chip.watchdog_config
+        machine.write(address, struct.pack("<I", machine.peripherals.get(address) & ~(7 << 28) | first_action << 28))
+        self.assertAlmostEqual(watchdog.due - watchdog.clock.now(), 30, delta=0.5)
+        self.assertIsNone(watchdog.poll(watchdog.due - 0.1))
+        return watchdog
+
+    def test_an_interrupt_comes_a_second_before_the_reset(self):
+        watchdog = self.watchdog(first_action=1)
+        self.assertIsNone(watchdog.poll(watchdog.due))
+        self.assertEqual(watchdog.interrupts.sources, 1 << files.chip.watchdog_interrupt.source)
+        self.assertAlmostEqual(watchdog.due - watchdog.clock.now(), 1, delta=0.1)
+        self.assertIn(watchdog.poll(watchdog.due), WATCHDOG.values())
+
+    def test_the_first_stage_may_reset_as_in_firmware_of_0_4(self):
+        watchdog = self.watchdog(first_action=4)
+        self.assertEqual(watchdog.poll(watchdog.due), WATCHDOG["reset system"])
 
 
 class Trial(Case):
