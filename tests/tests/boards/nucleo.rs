@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use agent_tests::{
     Result,
-    cli::{has, is_refused},
+    cli::{self, has},
     cluster::{Cluster, Status},
     firmware,
     hardware::{
@@ -12,6 +12,7 @@ use agent_tests::{
         ota::{NUMBER, Site, wait_for_answer},
     },
     nucleo::{self, Nucleo},
+    pages::has_lines,
     releases::Fault,
 };
 
@@ -45,7 +46,12 @@ fn the_default_firmware_joins_answers_dns_updates_and_rolls_back() -> Result<()>
 
     site.roll_out(&site.owner.sign_default(nucleo::NAME, 1)?)?;
     site.is_healthy_with(&[("release", "1"), ("reset", "software")])?;
-    is_refused(site.roll_out(&site.owner.sign_faulty(nucleo::NAME, Fault::Hangs, 2)?), "It has release 1 again")?;
+    let hangs = site.owner.sign_faulty(nucleo::NAME, Fault::Hangs, 2)?;
+    let failed = cli::Outcome::of(site.lictor()?.command("device update -watch=5s").arg(hangs))?;
+    assert_ne!(failed.code, 0, "{failed:?}");
+    has(&failed.text(), "It has release 1 again")?;
+    let backtrace = format!("Release 2 has crashed on {NODE} in shared::faults::hang: hang\n… shared::faults::spoil…");
+    has_lines(&failed.text(), &backtrace)?;
     site.is_healthy_with(&[("release", "1"), ("reset", "watchdog")])?;
     board.power_cycle()?;
     site.is_healthy_with(&[("release", "1"), ("reset", "power-on")])?;

@@ -11,7 +11,8 @@ use agent_tests::{
     Result,
     cli::{Outcome, has, is_refused, output},
     cluster::Cluster,
-    hardware::ota::{Site, patient_probes},
+    hardware::ota::{Site, patient_probes, place_of_fault},
+    pages::has_lines,
     pico::{self, Pico},
     releases::{Fault, faulty_firmware},
     wait,
@@ -20,6 +21,8 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 
 const NAME: &str = "pico-1";
 const IMAGE: &str = "pico-1.img";
+/// The name of the firmware in backtraces.
+const CRATE: &str = "w5500_evb_pico";
 /// For everything that a board does at a tenth of its speed, while the machine may also be compiling.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -42,6 +45,13 @@ fn update(site: &Site, number: u32, fault: Fault) -> Result<String> {
     let said = site.cluster.run(&["device", "update", "-watch=5s", &file.display().to_string()]);
     println!("{said:?}");
     said
+}
+
+/// Lets the board run an undefined instruction, and waits until the crashes at that place have these `releases`.
+fn fault(site: &Site, count: u32, releases: &str) -> Result<()> {
+    site.cluster.manage("event -name=test-instruction")?;
+    site.shows_crashes(&[], &format!("{} hard fault {NAME} {count} {releases} …", place_of_fault("udf #0")?))?;
+    site.is_healthy()
 }
 
 fn configure(site: &Site, watch: &str) -> Command {
@@ -74,23 +84,41 @@ fn three_commands_lead_from_a_new_server_to_a_confirmed_update() -> Result<()> {
 }
 
 #[test]
-fn a_release_that_only_panics_after_its_trial_is_rolled_back() -> Result<()> {
+fn a_release_that_only_panics_after_its_trial_is_rolled_back_and_crashes_have_backtraces() -> Result<()> {
     let (site, mut board) = start()?;
     let said = update(&site, 1, Fault::None)?;
     wait::check(!said.contains("worse"), || said)?;
     let error = update(&site, 2, Fault::PanicsAfterTrial).err().ok_or("the release was kept")?.to_string();
     has(&error, "crash loop (panic at faults.rs:")?;
     has(&error, ") after its trial. It has release 1 again")?;
+    let place = place_of_fault("only shows after the trial")?;
+    has_lines(&error, &format!("Release 2 has crashed on {NAME} in {place}: panic\n… {CRATE}::faults::spoil…"))?;
     power_cycle(&site, &mut board)?;
     site.node().wait_for_meta(&[("release", "1")])?;
     has(&site.cluster.manage("status")?, "release 2 went into a crash loop, and was rolled back to 1")?;
     is_refused(update(&site, 2, Fault::PanicsAfterTrial), "select it with -node")?;
+    fault(&site, 1, "1")?;
 
     // A sick board is repaired.
     board.set_celsius(105)?;
     site.node().wait_for_check("temperature", "critical")?;
     update(&site, 3, Fault::None)?;
-    site.node().wait_for_meta(&[("crash_loop", "")])
+    site.node().wait_for_meta(&[("crash_loop", "")])?;
+
+    // The same firmware now runs in the other slot, and so at other addresses.
+    board.set_celsius(21)?;
+    site.is_healthy()?;
+    fault(&site, 2, "3, 1")?;
+
+    // The release that reports this hang is not the one that has recorded it.
+    let error = update(&site, 4, Fault::Hangs).err().ok_or("the release was kept")?.to_string();
+    has(&error, "It has release 3 again")?;
+    let (hang, call) = (format!("{CRATE}::faults::hang"), place_of_fault("b'h' => hang()")?);
+    let backtrace = format!("… {hang}…\n… {CRATE}::faults::spoil…\nat …/{call}\n… embassy_executor::raw::…");
+    has_lines(&error, &format!("Release 4 has crashed on {NAME} in {hang}: hang\n{backtrace}"))?;
+    let shown = site.shows_crashes(&[NAME], &format!("{hang}: hang, release 4, once, …\n{backtrace}"))?;
+    println!("{shown}");
+    wait::check(!shown.contains("Warning"), || shown)
 }
 
 #[test]
