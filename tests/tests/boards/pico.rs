@@ -3,6 +3,8 @@
 //! The emulation does not run in real time, and its model of the Ethernet chip is simple. So nothing here shows how
 //! fast a real board is.
 
+mod backtraces;
+
 use std::{
     fmt::Write as _,
     fs::{self, File},
