@@ -204,7 +204,9 @@ fn build(processor: &Processor, (name, features): (&str, &str), files: &Path) ->
     let _locked = shell::lock_file(&root().join(FOLDER).join("lock"))?;
     let size_flags = if target == SMALLEST { Toolchain::find(target)?.link_for_size() } else { Vec::new() };
     let mut compile = cargo("rustc", target, features)?;
-    step(&format!("lib{name}.a for {}", processor.name), compile.arg("--").args(&size_flags))?;
+    // Any debug information makes the compiler write the unwind tables of all functions.
+    compile.args(["--", "-Cdebuginfo=line-tables-only"]).args(&size_flags);
+    step(&format!("lib{name}.a for {}", processor.name), &mut compile)?;
     let built = root().join(FOLDER).join("cargo").join(target).join("release/liblictor.a");
     let folder = files.join("lib").join(&processor.name);
     fs::create_dir_all(&folder).map_err(|error| format!("cannot make {}: {error}", folder.display()))?;
@@ -230,7 +232,9 @@ fn build(processor: &Processor, (name, features): (&str, &str), files: &Path) ->
         hide.arg("--remove-section=.note.GNU-stack");
     }
     step_quietly("its symbols", hide.args([object, "lictor.o"]))?;
-    step_quietly("its size", tool("strip").args(["--strip-debug", "--strip-unneeded", "lictor.o"]))?;
+    // `lictor device crashes` needs these tables to follow a backtrace through the library. They take no flash.
+    let strip = ["--strip-debug", "--strip-unneeded", "--keep-section=.debug_frame", "lictor.o"];
+    step_quietly("its size", tool("strip").args(strip))?;
     step_quietly("its archive", tool("ar").args(["rcsD", &format!("lib{name}.a"), "lictor.o"]))?;
     let removed = [object, "lictor.o"].iter().try_for_each(|file| fs::remove_file(folder.join(file)));
     removed.map_err(|error| format!("cannot clean {}: {error}", folder.display()))?;
