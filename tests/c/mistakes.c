@@ -157,6 +157,21 @@ static void without_an_agent(void) {
     EXPECT(LICTOR_STOPPED, "lictor_start", lictor_on_restart(NULL, NULL));
 }
 
+static void wrong_crash_memory(void) {
+    static lictor_crash_memory memory;
+    static const lictor_range none = {NULL, NULL}, high = {&memory, (void *)UINTPTR_MAX};
+    const lictor_crash crash = {.cause = 99};
+    lictor_crashed(&crash);
+    EXPECT(LICTOR_INVALID, "with memory and code", lictor_report_crashes(NULL, &none, 1));
+    EXPECT(LICTOR_INVALID, "with memory and code", lictor_report_crashes(&memory, NULL, 1));
+    EXPECT(LICTOR_INVALID, "with memory and code", lictor_report_crashes(&memory, &none, 0));
+    EXPECT(LICTOR_INVALID, "above 4 GB", lictor_report_crashes(&memory, &high, 1));
+    WORKS(lictor_report_crashes(&memory, &none, 1));
+    EXPECT(LICTOR_INVALID, "once", lictor_report_crashes(&memory, &none, 1));
+    lictor_crashed(NULL);
+    CHECK(lictor_set_battery(-1) == LICTOR_INVALID);
+}
+
 static void wrong_rings(void) {
     static char ring[512];
     EXPECT(LICTOR_INVALID, "512 to", lictor_log_ring(NULL, sizeof ring));
@@ -445,6 +460,7 @@ int main(int count, char **arguments) {
     own = arguments[1];
     without_an_agent();
     wrong_rings();
+    wrong_crash_memory();
     wrong_settings(memory + 1, size);
     little_memory();
     for (int round = 0; round < 2; round++) wrong_calls(memory + 1, size);

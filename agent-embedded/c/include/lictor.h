@@ -1,6 +1,6 @@
 /* Lictor for firmware in C and C++: the device becomes a member of a Lictor or Consul cluster.
  *
- * All texts are UTF-8, and are copied. Any task may call any function, but no interrupt handler.
+ * All texts are UTF-8, and are copied. Any task may call any function, and an interrupt handler those that take no lock.
  *
  * Later releases may add functions, negative results, and fields at the end of structs. Firmware that zeroes
  * lictor_config and takes every negative result for an error only has to be compiled again.
@@ -168,6 +168,37 @@ int lictor_wifi_choose(int result, const lictor_network networks[2]);
 /* Writes the name to send with DHCP: that of the device, in letters, digits and dashes. It needs no agent. */
 #define LICTOR_HOST_NAME_SIZE 33
 int lictor_host_name(const lictor_config *config, char name[LICTOR_HOST_NAME_SIZE]);
+
+/* The device's readings about itself, in the check `board`. These take no lock, and work before lictor_start too. */
+void lictor_set_signal(int dbm);           /* 0: there is none */
+int lictor_set_battery(int percent);       /* LICTOR_INVALID if it is negative; more than 100 counts as 100 */
+void lictor_note_free_heap(size_t bytes);  /* the least value is reported */
+void lictor_note_used_stack(size_t bytes); /* the highest value is reported */
+
+typedef struct { const void *start, *end; } lictor_range; /* end is the address behind it */
+typedef struct { uint32_t words[47]; } lictor_crash_memory; /* only the library knows its format */
+/* For `lictor device crashes`: lends memory for ever that the start of the firmware does not overwrite. The agent sends the
+ * report in it, until a server has stored it. Call it once, best before lictor_start.
+ *
+ * code lists all machine code, and must stay valid. The first range identifies the ELF file, so it must lie within one section,
+ * best as the whole of .text. This call reads all of that range. Addresses have at most 32 bits. */
+int lictor_report_crashes(lictor_crash_memory *memory, const lictor_range *code, size_t count);
+
+enum { /* Causes of a crash. */
+    LICTOR_CRASH_PANIC = 1,    /* also abort, or a failed assertion */
+    LICTOR_CRASH_HANG = 2,     /* the watchdog is about to reset the device */
+    LICTOR_CRASH_CORTEX_M = 3, /* status is CFSR, and address MMFAR or BFAR. A Cortex-M0 has none of them */
+    LICTOR_CRASH_RISC_V = 4    /* status is mcause, and address mtval */
+};
+typedef struct {
+    int cause;
+    uint32_t status, address;
+    uint32_t pc, lr;    /* of the code that has crashed, and not of the handler. lr is ra on RISC-V */
+    lictor_range stack; /* from the exact stack pointer of that code to the top of its stack, or empty. All of it is read */
+} lictor_crash;
+/* Keeps a crash for the next start, unless that of an earlier one is still unsent. It takes no lock and 600 bytes of stack, so
+ * any handler may call it. Before lictor_report_crashes, it does nothing. */
+void lictor_crashed(const lictor_crash *crash);
 
 #ifdef __cplusplus
 }

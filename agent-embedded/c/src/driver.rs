@@ -3,20 +3,17 @@
 use core::ffi::{c_int, c_uint};
 
 use agent_core::{
-    agent::{Agent, CheckId, Command, Event, Output, Port, Purpose, Request, StreamId, StreamInput, Target},
+    agent::{Agent, Command, Event, Output, Port, Purpose, Request, StreamId, StreamInput, Target},
     checks::Health,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     pool::MAX_DATAGRAM,
     time::{Duration, Instant},
 };
-use agent_embedded::{
-    recovery::Action,
-    report::{CHECK, Report, Reset, StartReason},
-    resolver::Need,
-};
-use heapless::{String, Vec};
+use agent_embedded::{recovery::Action, report::StartReason, resolver::Need};
+use heapless::Vec;
 
 use crate::{
+    board_check::BoardCheck,
     control::{IdentifyFn, RestartFn},
     find::Found,
     logging,
@@ -55,7 +52,7 @@ pub struct Poller {
     /// The network had no address when it was last read.
     pub lacks_address: bool,
     pub reason: StartReason<'static>,
-    pub is_low_bandwidth: bool,
+    pub board_check: BoardCheck,
     /// The socket that was read last, so that a flood on one does not starve the others.
     pub turn: usize,
     /// The last attempt to open a socket has failed, which was logged.
@@ -249,7 +246,9 @@ impl Poller {
                     self.names.forget(id);
                     self.change(id, |stream| stream.close(now));
                 }
-                Output::RunCheck { id, check, .. } if check.key == BOARD_KEY => self.report(agent, now, id),
+                Output::RunCheck { id, check, .. } if check.key == BOARD_KEY => {
+                    self.board_check.run(agent, now, id, self.store.writes());
+                }
                 Output::RunCheck { id, check, .. } => match shared.checks.get(id.index()) {
                     Some(Some(callback)) => return Err(Next::Check(self.keep(check.id.as_bytes()), *callback)),
                     // It is a probe in the page of settings.
@@ -338,24 +337,6 @@ impl Poller {
         if let Some(stream) = self.streams.iter_mut().flatten().find(|stream| stream.id == id) {
             change(stream);
         }
-    }
-
-    /// Runs the check that `lictor device list` shows.
-    #[inline(never)] // keeps this frame off the caller's stack
-    fn report(&self, agent: &mut Agent<'_>, now: Instant, id: CheckId) {
-        let uptime = now.saturating_since(Instant::ZERO);
-        let mut text = String::<96>::new();
-        let reset = if let StartReason::Reset(reset) = self.reason { reset } else { Reset::Software };
-        let report = Report { reset, uptime, writes: self.store.writes(), rssi: None, hour: None };
-        // A report never has more bytes.
-        let _ = report.write_for(agent, &mut text);
-        // A change of the output waits for minutes before it is synced, unless the check had none. The report is rounded,
-        // so it changes rarely, and need not wait.
-        let has_changed = agent.local().check(CHECK).is_some_and(|check| check.output() != text.as_str());
-        if has_changed && !self.is_low_bandwidth {
-            agent.handle_check(now, id, Health::Passing, "");
-        }
-        agent.handle_check(now, id, Health::Passing, &text);
     }
 
     /// Copies a value and a zero to `packet`, and returns its length.

@@ -9,8 +9,10 @@
 #![no_std]
 
 mod arguments;
+mod board_check;
 mod config;
 mod control;
+mod crash;
 mod driver;
 mod error;
 mod find;
@@ -26,6 +28,7 @@ mod shared;
 mod start;
 mod store;
 mod stream;
+mod vitals;
 mod watches;
 mod wifi;
 

@@ -20,8 +20,9 @@ use agent_embedded::{
 
 use crate::{
     arguments::{self, RESERVED},
+    board_check::BoardCheck,
     config::{Config, Plan},
-    control,
+    control, crash,
     driver::{BOARD_KEY, Poller, Sockets},
     error::{Error, Result},
     logging,
@@ -233,7 +234,7 @@ fn make_driver(
         address_due: if address.is_some() { Instant::ZERO } else { Instant::END },
         lacks_address: false,
         reason: plan.reason,
-        is_low_bandwidth: plan.settings.low_bandwidth,
+        board_check: BoardCheck::new(plan.settings.low_bandwidth),
         turn: 0,
         lacks_socket: false,
         has_conflict: false,
@@ -241,6 +242,7 @@ fn make_driver(
     if let Some(ring) = control::ring() {
         agent.use_log_ring(ring);
     }
+    crash::report(agent);
     places.shared.write(Shared {
         agent,
         clock: Clock::start(),

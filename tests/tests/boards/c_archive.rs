@@ -27,7 +27,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 /// The limits on a Cortex-M4, in bytes: flash without log texts, RAM for 16 members, and stack.
-const FLASH: usize = 156 * 1024;
+const FLASH: usize = 161_280;
 const RAM: usize = 41_000;
 const STACK: usize = 8 * 1024;
 
@@ -91,6 +91,7 @@ fn the_guide_works_as_printed() {
         ("set(LICTOR_PORT", Skips(FIRMWARE)),
         ("#include", Skips(FIRMWARE)),
         ("__attribute__", Skips("the test `c_library` makes these calls")),
+        ("__attribute__", Skips("the test `pico_sdk` has such a handler")),
     ];
     Part { page: "docs/c-library.md", heading: "", machines: ONE, steps: steps.leak() }.follow(&[]).unwrap();
 }

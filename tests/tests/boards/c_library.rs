@@ -1,12 +1,14 @@
 //! The library for C with its port for Linux. `c_archive` tests the archive, and the ports for boards.
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::Write as _,
     net::{IpAddr, TcpListener, TcpStream, UdpSocket},
     path::{Path, PathBuf},
     process::Command,
     sync::LazyLock,
+    time::Duration,
 };
 
 use agent_core::rand::Rng;
@@ -14,7 +16,7 @@ use agent_embedded::{provision::Settings, saving::BURST};
 use agent_tests::{
     Result,
     c_device::{self, Device, KEY, NAME, TIMEOUT, Trial, node, source},
-    cli::output,
+    cli::{has, output},
     cluster::Cluster,
     http::{list, text},
     ports::Network,
@@ -138,6 +140,42 @@ fn a_remote_device_uses_every_function_and_listens_on_no_port() -> Result<()> {
         trial.device.ends_well()?;
         let node = cluster.get(&format!("/v1/catalog/node/{NAME}"))?;
         wait::check(node.is_null(), || node.to_string())
+    })
+}
+
+/// The output of the check `board` after the start of `crashes.c`.
+const FIRST_VITALS: &str = " rssi=-61 heap=900000 stack=7100 battery=100";
+
+#[test]
+fn a_device_reports_its_crash_and_its_vitals() -> Result<()> {
+    let program = compile(&[source("crashes.c")], &["posix.c", "sockets.c"])?;
+    let cluster = Cluster::secure().start()?;
+    let device = start_with_page(&cluster, &program, &[])?;
+    node(&cluster).wait_for_output("board", FIRST_VITALS)?;
+    device.wait_for_log("the report is cleared", TIMEOUT)?;
+    let said = cluster.manage(&["device", "crashes", NAME])?;
+    has(&said, "load access fault at 0x0000bad0, 2 times")?;
+    has(&said, "at 0x10000100, possible callers: 0x10000200 0x20000030\n")
+}
+
+#[test]
+#[ignore = "it waits for several runs of the check"]
+fn a_leaking_heap_is_not_synced_at_each_run() -> Result<()> {
+    let program = compile(&[source("crashes.c")], &["posix.c", "sockets.c"])?;
+    let cluster = Cluster::secure().start()?;
+    let _device = start_with_page(&cluster, &program, &[])?;
+    node(&cluster).wait_for_output("board", FIRST_VITALS)?;
+    // The uptime changes once a minute, and takes the heap along.
+    let mut heaps = BTreeMap::new();
+    wait::holds("one heap for each uptime", Duration::from_secs(80), || {
+        let check = node(&cluster).check("board")?;
+        let (start, vitals) = text(&check, "Output").split_once(" rssi").ok_or("there is no signal")?;
+        let first = heaps.entry(start.to_owned()).or_insert_with(|| vitals.to_owned());
+        wait::check(first == vitals, || check.to_string())
+    })?;
+    wait::until("a smaller heap", TIMEOUT, || {
+        let check = node(&cluster).check("board")?;
+        wait::check(!text(&check, "Output").contains(FIRST_VITALS), || check.to_string())
     })
 }
 
