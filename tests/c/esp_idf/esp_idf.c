@@ -1,7 +1,7 @@
 /* The board behind esp_idf.h. Its current directory has the files `flash`, `ram` and `nvs-KEY`, and `nvs-is-full` if NVS is to
  * fail. The environment has the address that DHCP gives in LEASE, the firmware's version in VERSION, and the reason of the
  * reset in RESET. Each Wi-Fi network in reach is a file `wifi-NAME` with its password, and gives no address if there is a file
- * `no-dhcp-NAME`. The first attempt to join fails. */
+ * `no-dhcp-NAME`. The first attempt to join fails. CRASH makes the first run crash: see `crash`. */
 #define _DEFAULT_SOURCE
 #include "esp_idf.h"
 
@@ -72,11 +72,36 @@ const esp_app_desc_t *esp_app_get_description(void) {
     return &description;
 }
 
-void esp_restart(void) {
+static void reset(const char *reason) {
     write_file("ram", __start_noinit, (size_t)(__stop_noinit - __start_noinit));
-    setenv("RESET", "3", 1);
+    setenv("RESET", reason, 1);
+    unsetenv("CRASH");
     execv(arguments[0], arguments);
     abort();
+}
+
+void esp_restart(void) { reset("3"); }
+uint32_t esp_get_minimum_free_heap_size(void) { return 123456; }
+
+/* The test's link command puts the IRAM at 0x40380000. The stack is at the end of the RAM, and has one return address. */
+uint32_t dram[4] = {0x40380010, 7, 0x40380020, 7};
+bool g_panic_abort, g_twdt_isr;
+
+void __wrap_esp_panic_handler(panic_info_t *info);
+
+void __real_esp_panic_handler(panic_info_t *info) {
+    reset(g_twdt_isr ? "6" : info->exception == PANIC_EXCEPTION_IWDT ? "5" : "4");
+}
+
+/* Enters the panic handler as ESP-IDF does for `exception`, `abort`, `task-watchdog` and `interrupt-watchdog`. */
+static void crash(const char *kind) {
+    enum { STORE_ACCESS_FAULT = 7 };
+    const RvExcFrame frame = {.mepc = 0x40380100, .sp = (long)&dram[1], .mcause = STORE_ACCESS_FAULT, .mtval = 4};
+    panic_info_t info = {.frame = &frame, .pseudo_excause = !strcmp(kind, "interrupt-watchdog")};
+    info.exception = info.pseudo_excause ? PANIC_EXCEPTION_IWDT : PANIC_EXCEPTION_FAULT;
+    g_twdt_isr = !strcmp(kind, "task-watchdog");
+    g_panic_abort = g_twdt_isr || !strcmp(kind, "abort");
+    __wrap_esp_panic_handler(&info);
 }
 
 struct timer {
@@ -120,6 +145,7 @@ int xTaskCreate(void (*run)(void *), const char *name, int stack, void *arg, int
 
 void vTaskDelay(int ticks) { usleep((useconds_t)ticks * 1000); }
 void vTaskDelete(void *task) { pthread_exit(NULL); }
+unsigned uxTaskGetStackHighWaterMark(void *task) { return 3240; }
 
 static _Alignas(esp_partition_t) uint8_t flash[FLASH_SIZE];
 
@@ -173,6 +199,7 @@ esp_err_t esp_netif_init(void) { return ESP_OK; }
 size_t esp_netif_get_nr_of_ifs(void) { return station.exists; }
 esp_netif_t *esp_netif_create_default_wifi_sta(void) { return station.exists = true, &station; }
 esp_netif_t *esp_netif_get_default_netif(void) { return station.exists ? &station : NULL; }
+esp_netif_t *esp_netif_get_handle_from_ifkey(const char *key) { return esp_netif_get_default_netif(); }
 int esp_netif_get_flags(esp_netif_t *interface) { return 0; }
 bool esp_netif_is_netif_up(esp_netif_t *interface) { return interface->is_up; }
 esp_err_t esp_netif_dhcpc_stop(esp_netif_t *interface) { return interface->is_static = true, ESP_OK; }
@@ -204,6 +231,7 @@ esp_err_t esp_wifi_set_storage(int storage) { return ESP_OK; }
 esp_err_t esp_wifi_set_mode(int mode) { return ESP_OK; }
 esp_err_t esp_wifi_set_ps(int mode) { return ESP_OK; }
 esp_err_t esp_wifi_set_config(int interface, wifi_config_t *config) { return station.wifi = *config, ESP_OK; }
+esp_err_t esp_wifi_sta_get_ap_info(wifi_ap_record_t *access_point) { return access_point->rssi = -58, ESP_OK; }
 
 esp_err_t esp_wifi_set_country_code(const char *country, bool follows) {
     if (!strcmp(country, "UK")) return ESP_ERR_INVALID_ARG;
@@ -271,6 +299,7 @@ int main(int count, char **given) {
     read_file("flash", flash, sizeof flash);
     if (esp_reset_reason() != ESP_RST_POWERON) read_file("ram", __start_noinit, (size_t)(__stop_noinit - __start_noinit));
     app_main();
+    if (getenv("CRASH")) crash(getenv("CRASH"));
     /* As on the chip, other tasks go on. */
     pthread_exit(NULL);
 }

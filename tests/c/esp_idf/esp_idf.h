@@ -24,6 +24,8 @@ void write_log(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
 /* The chip */
 #define __NOINIT_ATTR __attribute__((section("noinit")))
+#define RTC_NOINIT_ATTR __NOINIT_ATTR
+#define IRAM_ATTR
 typedef enum {
     ESP_RST_POWERON = 1,
     ESP_RST_EXT,
@@ -49,6 +51,16 @@ enum { GPIO_MODE_INPUT, GPIO_MODE_OUTPUT };
 esp_err_t gpio_reset_pin(int pin);
 esp_err_t gpio_set_direction(int pin, int mode);
 esp_err_t gpio_set_level(int pin, uint32_t level);
+uint32_t esp_get_minimum_free_heap_size(void);
+
+/* Crashes */
+extern uint32_t dram[4];
+#define SOC_DRAM_LOW ((uintptr_t)dram)
+#define SOC_DRAM_HIGH (SOC_DRAM_LOW + sizeof dram)
+typedef struct { long mepc, ra, sp, mcause, mtval; } RvExcFrame;
+typedef enum { PANIC_EXCEPTION_IWDT = 1, PANIC_EXCEPTION_FAULT = 4 } panic_exception_t;
+typedef struct { panic_exception_t exception; const void *frame; bool pseudo_excause; } panic_info_t;
+extern bool g_panic_abort;
 
 /* Tasks and timers */
 typedef pthread_mutex_t StaticSemaphore_t, *SemaphoreHandle_t;
@@ -60,6 +72,7 @@ typedef pthread_mutex_t StaticSemaphore_t, *SemaphoreHandle_t;
 int xTaskCreate(void (*run)(void *), const char *name, int stack, void *arg, int priority, void *handle);
 void vTaskDelay(int ticks);
 void vTaskDelete(void *task);
+unsigned uxTaskGetStackHighWaterMark(void *task);
 typedef struct { void (*callback)(void *); const char *name; } esp_timer_create_args_t;
 typedef struct timer *esp_timer_handle_t;
 int64_t esp_timer_get_time(void);
@@ -90,6 +103,7 @@ esp_err_t esp_netif_init(void);
 size_t esp_netif_get_nr_of_ifs(void);
 esp_netif_t *esp_netif_create_default_wifi_sta(void);
 esp_netif_t *esp_netif_get_default_netif(void);
+esp_netif_t *esp_netif_get_handle_from_ifkey(const char *key);
 int esp_netif_get_flags(esp_netif_t *interface);
 bool esp_netif_is_netif_up(esp_netif_t *interface);
 esp_err_t esp_netif_set_hostname(esp_netif_t *interface, const char *name);
@@ -117,6 +131,7 @@ enum {
 enum { WIFI_AUTH_OPEN, WIFI_AUTH_WPA2_PSK, WIFI_ALL_CHANNEL_SCAN, WIFI_STORAGE_RAM, WIFI_MODE_STA, WIFI_IF_STA, WIFI_PS_NONE };
 typedef struct { uint8_t reason; } wifi_event_sta_disconnected_t;
 typedef struct { struct { uint8_t ssid[32], password[64]; struct { int authmode; } threshold; int scan_method; } sta; } wifi_config_t;
+typedef struct { int8_t rssi; } wifi_ap_record_t;
 typedef int wifi_init_config_t;
 #define WIFI_INIT_CONFIG_DEFAULT() 0
 esp_err_t esp_event_loop_create_default(void);
@@ -130,4 +145,5 @@ esp_err_t esp_wifi_set_config(int interface, wifi_config_t *config);
 esp_err_t esp_wifi_start(void);
 esp_err_t esp_wifi_connect(void);
 esp_err_t esp_wifi_disconnect(void);
+esp_err_t esp_wifi_sta_get_ap_info(wifi_ap_record_t *access_point);
 #endif

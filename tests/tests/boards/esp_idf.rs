@@ -24,16 +24,18 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// The headers of ESP-IDF that the component and the page include.
-const HEADERS: &str = "driver/gpio esp_app_desc esp_attr esp_err esp_event esp_log esp_mac esp_netif esp_partition esp_random \
-                       esp_system esp_timer esp_wifi freertos/FreeRTOS freertos/semphr freertos/task nvs nvs_flash";
+const HEADERS: &str = "driver/gpio esp_app_desc esp_attr esp_err esp_event esp_log esp_mac esp_netif esp_partition \
+                       esp_private/panic_internal esp_random esp_system esp_timer esp_wifi freertos/FreeRTOS freertos/semphr \
+                       freertos/task nvs nvs_flash riscv/rvruntime-frames soc/soc";
+/// The symbols of ESP-IDF's linker script. `_etext` exists on Linux too.
+const SYMBOLS: &str =
+    "-Wl,--defsym=_stext=_start,--defsym=_iram_text_start=0x40380000,--defsym=_iram_text_end=0x40390000";
 const FLASH_MEGABYTES: u8 = 4;
 /// Where boards have their settings that were flashed with the table of 0.3.0.
 const SETTINGS: Partition = Partition::data("lictor", 0x19_0000);
 const NEXT_PASSWORD: &str = "seven goats";
-/// Values of `esp_reset_reason_t` in the stand-ins.
+/// A value of `esp_reset_reason_t` in the stand-ins.
 const SOFTWARE: &str = "3";
-const PANIC: &str = "4";
-const TASK_WATCHDOG: &str = "6";
 
 /// The project, with the file `program`.
 static PROJECT: LazyLock<Project> = LazyLock::new(|| build().expect("the project compiles"));
@@ -66,6 +68,7 @@ fn build() -> Result<Project> {
 
     let mut cc = Command::new("cc");
     cc.args(["-Wall", "-Werror", "-pthread", "-Wl,--wrap=bind", "-Isdk", "-o", "program", "thermo.c"]);
+    cc.args(["-no-pie", SYMBOLS]);
     cc.arg("-I").arg(source("esp_idf")).arg("-I").arg(component.join("include")).arg(source("esp_idf/esp_idf.c"));
     let files = fs::read_dir(&component)?.flatten().map(|file| file.path());
     cc.args(files.filter(|file| file.extension() == Some("c".as_ref()))).arg(component.join("port/sockets.c"));
@@ -136,6 +139,7 @@ fn joins_and_obeys(flags: &[&str]) -> Result<()> {
     let board = start(folder.path(), thermo.address, &[])?;
     thermo.was_added_by(setup)?;
     thermo.has_started("1 power-on")?;
+    thermo.node().wait_for_output("board", " rssi=-58 heap=123400 stack=7000")?;
     thermo.follows_its_key()?;
 
     thermo.obeys(&["identify", "-duration=1s"])?;
@@ -177,17 +181,33 @@ fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()
     thermo.has_started("1 power-on")?;
     board.wait_for_log("netmask 255.128.0.0\ngateway 127.0.0.3\nname server 127.0.0.4\ncountry DE\n", TIMEOUT)?;
     drop(board);
-    for (reset, version, reported) in [
-        (SOFTWARE, "1", "2 software"),
-        (SOFTWARE, "2", "3 update"),
-        (SOFTWARE, "2", "4 software"),
-        (PANIC, "3", "5 panic esp-idf"),
-        (TASK_WATCHDOG, "3", "6 watchdog"),
-    ] {
-        let _board = start(folder.path(), unused, &[("RESET", reset), ("VERSION", version)])?;
+    for (version, reported) in [("1", "2 software"), ("2", "3 update"), ("2", "4 software")] {
+        let _board = start(folder.path(), unused, &[("RESET", SOFTWARE), ("VERSION", version)])?;
         thermo.has_started(reported)?;
     }
-    Ok(())
+    reports_crash(&thermo, folder.path(), "exception", "5 panic esp-idf", "store access fault at 0x00000004")?;
+    reports_crash(&thermo, folder.path(), "task-watchdog", "6 watchdog", "hang")
+}
+
+/// Starts a board that crashes in the way `kind`, and waits for its next start and its report.
+fn reports_crash(thermo: &Thermo<'_>, folder: &Path, kind: &str, next_start: &str, cause: &str) -> Result<()> {
+    let _board = start(folder, thermo.address, &[("CRASH", kind), ("VERSION", "3")])?;
+    thermo.has_started(next_start)?;
+    wait::until(cause, TIMEOUT, || {
+        let said = thermo.obeys(&["crashes"])?;
+        let (_, backtrace) = said.split_once(&format!("0x40380100: {cause}, once")).ok_or(&*said)?;
+        has(backtrace, "at 0x40380100, possible callers: 0x40380020\n")
+    })
+}
+
+#[test]
+#[ignore = "the quick tests have two other kinds"]
+fn a_board_reports_an_abort_and_a_hang_with_interrupts_off() -> Result<()> {
+    let cluster = Cluster::secure().start()?;
+    let thermo = Thermo::on_next_host(&cluster);
+    let folder = provisioned(&cluster, &json!({ "name": NAME, "wifi": "home" }))?;
+    reports_crash(&thermo, folder.path(), "abort", "1 panic esp-idf", "panic")?;
+    reports_crash(&thermo, folder.path(), "interrupt-watchdog", "2 watchdog", "hang")
 }
 
 #[test]

@@ -345,6 +345,7 @@ fn an_esp32_gets_a_partition_and_each_mistake_its_error() -> Result<()> {
     let generated = |name: &str| fs::read_to_string(project.path(".esphome/build/thermo").join(name));
     assert!(generated("partitions.csv")?.contains("lictor, data, undefined, , 0x1000"));
     assert!(generated("src/idf_component.yml")?.contains(&format!("{ARCHIVE}/esp-idf/lictor")));
+    assert!(generated("sdkconfig.thermo")?.contains("CONFIG_LICTOR_CRASHES=n"));
     assert!(!generated("src/main.cpp")?.contains("set_settings"));
     assert!(!generated("src/main.cpp")?.contains("WIFI_POWER_SAVE_LIGHT"));
 

@@ -3,7 +3,10 @@ if(NOT CMAKE_BUILD_EARLY_EXPANSION AND NOT IDF_TARGET MATCHES "^esp32c[36]$")
     message(FATAL_ERROR "Lictor works on the ESP32-C3 and C6, and not on the ${IDF_TARGET}. Run `idf.py set-target esp32c3`.")
 endif()
 
-set(sources identify.c lictor_esp.c logging.c port/sockets.c storage.c system.c)
+set(sources identify.c lictor_esp.c logging.c port/sockets.c storage.c system.c vitals.c)
+if(CONFIG_LICTOR_CRASHES)
+    list(APPEND sources crash.c)
+endif()
 if(CONFIG_LICTOR_WIFI)
     list(APPEND sources wifi.c)
 endif()
@@ -11,6 +14,10 @@ idf_component_register(SRCS ${sources} INCLUDE_DIRS include
                        PRIV_REQUIRES esp_app_format esp_driver_gpio esp_event esp_netif esp_partition esp_timer esp_wifi
                                      lwip nvs_flash)
 target_compile_definitions(${COMPONENT_LIB} PRIVATE LICTOR_LWIP)
+if(CONFIG_LICTOR_CRASHES)
+    # The second option links the wrapper in any order of the libraries.
+    target_link_libraries(${COMPONENT_LIB} INTERFACE "-Wl,--wrap=esp_panic_handler" "-u __wrap_esp_panic_handler")
+endif()
 
 # lwIP must know all members at once. It has room for 10 neighbours, and ESP-IDF has no setting for that.
 math(EXPR neighbours "${CONFIG_LICTOR_MEMBERS} + 4")

@@ -36,7 +36,9 @@ static void run(void *arg) {
         lictor_on_restart(lictor_esp_restart, NULL);
         lictor_esp_use_led();
         if (on_started) on_started();
-        while (lictor_poll(POLL_MS) >= 0) {}
+        do {
+            lictor_esp_note_vitals();
+        } while (lictor_poll(POLL_MS) >= 0);
     }
     free(memory);
     vTaskDelete(NULL);
@@ -83,6 +85,9 @@ esp_err_t lictor_esp_start(const lictor_config *given, void (*started)(void)) {
     if (given) config = *given;
     on_started = started;
     lictor_esp_keep_log();
+#if CONFIG_LICTOR_CRASHES
+    lictor_esp_start_recording();
+#endif
     esp_err_t error = complete_config();
     if (error == ESP_OK) error = start_network();
     if (error != ESP_OK) return error;

@@ -10,6 +10,9 @@
 
 #define TAG "lictor"
 
+/* crash.c */
+void lictor_esp_start_recording(void);
+
 /* identify.c */
 void lictor_esp_use_led(void);
 
@@ -27,6 +30,10 @@ bool lictor_esp_firmware_is_new(void);
 /* system.c */
 uint8_t lictor_esp_reset_reason(void);
 void lictor_esp_restart(void *arg);
+
+/* vitals.c */
+/* For the component's task. */
+void lictor_esp_note_vitals(void);
 
 /* wifi.c */
 esp_err_t lictor_esp_join(const lictor_config *config, const lictor_network *network);

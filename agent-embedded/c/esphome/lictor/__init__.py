@@ -41,9 +41,10 @@ def _link_for_esp32(config: Config) -> None:
 
     esp32.add_idf_component(name="lictor", path=str(ARCHIVE / "esp-idf" / "lictor"))
     esp32.add_idf_sdkconfig_option("CONFIG_LICTOR_MEMBERS", config["members"])
-    # ESPHome has its own Wi-Fi and its own logger.
+    # ESPHome has its own Wi-Fi, its own logger, and its own wrapper of the panic handler.
     esp32.add_idf_sdkconfig_option("CONFIG_LICTOR_WIFI", False)
     esp32.add_idf_sdkconfig_option("CONFIG_LICTOR_COPY_LOG", False)
+    esp32.add_idf_sdkconfig_option("CONFIG_LICTOR_CRASHES", False)
     if "settings" not in config and not schema.has_own_partition(CORE.config):
         esp32.add_partition(schema.PARTITION, "data", "undefined", SECTOR)
 

@@ -1,4 +1,4 @@
-/* Lictor on ESP-IDF: the task, Wi-Fi, the settings, saved state, the log, the reason of a reset, restart and identify.
+/* Lictor on ESP-IDF: the task, Wi-Fi, the settings, saved state, the log, the reason of a reset, crashes, restart and identify.
  *
  * SPDX-License-Identifier: MIT OR Apache-2.0 */
 #ifndef LICTOR_ESP_H
