@@ -196,7 +196,7 @@ typedef struct {
     uint32_t pc, lr;    /* of the code that has crashed, and not of the handler. lr is ra on RISC-V */
     lictor_range stack; /* from the exact stack pointer of that code to the top of its stack, or empty. All of it is read */
 } lictor_crash;
-/* Keeps a crash for the next start, unless that of an earlier one is still unsent. It takes no lock and 600 bytes of stack, so
+/* Keeps a crash for the next start, unless that of an earlier one is still unsent. It takes no lock and about 800 bytes of stack, so
  * any handler may call it. Before lictor_report_crashes, it does nothing. */
 void lictor_crashed(const lictor_crash *crash);
 

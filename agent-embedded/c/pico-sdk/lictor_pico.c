@@ -105,11 +105,13 @@ static int run_agent(void) {
         const int result = start_agent();
         if (result != LICTOR_OK) return result == LICTOR_AGAIN ? LICTOR_OK : result;
         phase = RUNNING;
+        if (lictor_pico_has_crashed()) lictor_panicked("pico-sdk");
         lictor_on_restart(lictor_pico_restart, NULL);
         lictor_pico_use_led();
         if (on_started) on_started();
     }
     lictor_pico_blink();
+    lictor_pico_note_vitals();
     due_ms = lictor_poll(0);
     return MIN(due_ms, LICTOR_OK);
 }
@@ -132,6 +134,7 @@ int lictor_pico_start(const lictor_config *given, void (*started)(void)) {
     lictor_pico_keep_log();
     const int result = lictor_pico_on_stack(prepare);
     phase = result == LICTOR_OK ? WAITING : ENDED;
+    if (phase == WAITING) lictor_pico_start_recording();
     return result;
 }
 
@@ -145,6 +148,7 @@ int lictor_pico_poll(int wait_ms) {
     is_polling = false;
     if (result != LICTOR_OK) {
         phase = ENDED;
+        lictor_pico_stop_recording();
         free(memory);
     }
     return result;

@@ -14,11 +14,14 @@ static_assert(LICTOR_PICO_STACK >= 8192, "Lictor needs a LICTOR_PICO_STACK of at
 
 /* A register that survives every reset but those by the power and the RUN pin, and its values. */
 #define MARK (watchdog_hw->scratch[0])
-enum { RUNNING = 0x72756e73, REQUESTED = 0x72657175 };
+enum { RUNNING = 0x72756e73, REQUESTED = 0x72657175, CRASHED = 0x63726173 };
 /* It is at the far end of the stack. */
 #define GUARD 0x6c6963746f722121u
+/* Each byte of the stack has this value until its first use. */
+enum { PAINT = 0xcc };
 
 static uint8_t reset_reason;
+static bool has_crashed;
 static uint64_t stack[LICTOR_PICO_STACK / sizeof(uint64_t)] __attribute__((section(".uninitialized_data.lictor_stack")));
 
 int lictor_port_random(uint8_t *bytes, size_t size) {
@@ -34,7 +37,16 @@ static void reboot(void) {
     for (;;) tight_loop_contents();
 }
 
-void lictor_port_panic(void) { reboot(); }
+void lictor_pico_restart_after_crash(void) {
+    MARK = CRASHED;
+    reboot();
+}
+
+void lictor_port_panic(void) {
+    /* The handler records a breakpoint as a panic. */
+    if (lictor_pico_records_faults()) __breakpoint();
+    lictor_pico_restart_after_crash();
+}
 
 void lictor_pico_restart(void *arg) {
     (void)arg;
@@ -46,7 +58,7 @@ static uint8_t read_reset_reason(void) {
     const uint32_t mark = MARK;
     if (watchdog_enable_caused_reboot()) return LICTOR_RESET_WATCHDOG;
     if (mark == REQUESTED) return LICTOR_RESET_REQUESTED;
-    if (mark == RUNNING) return LICTOR_RESET_SOFTWARE;
+    if (mark == RUNNING || mark == CRASHED) return LICTOR_RESET_SOFTWARE;
     /* The boot ROM restarts in this way after it has written a UF2 file. */
     if (watchdog_caused_reboot()) return LICTOR_RESET_UPDATE;
     const bool has_power_on = vreg_and_chip_reset_hw->chip_reset & VREG_AND_CHIP_RESET_CHIP_RESET_HAD_POR_BITS;
@@ -57,10 +69,13 @@ static uint8_t read_reset_reason(void) {
  * before the firmware's constructors: 101 is the first priority that the compiler does not reserve. */
 __attribute__((constructor(101))) static void save_reset_reason(void) {
     reset_reason = read_reset_reason();
+    has_crashed = MARK == CRASHED;
     MARK = RUNNING;
 }
 
 uint8_t lictor_pico_reset_reason(void) { return reset_reason; }
+
+bool lictor_pico_has_crashed(void) { return has_crashed; }
 
 const uint8_t *lictor_pico_mac(void) {
     static uint8_t mac[6];
@@ -88,7 +103,18 @@ int lictor_pico_on_stack(int (*work)(void)) {
     const int result = call_with_stack(work, stack + count_of(stack));
     if (stack[0] != GUARD) {
         lictor_pico_fail(LICTOR_FULL, "the stack has overflowed: raise LICTOR_PICO_STACK");
-        reboot();
+        lictor_port_panic();
     }
     return result;
+}
+
+lictor_range lictor_pico_stack(void) { return (lictor_range){stack, stack + count_of(stack)}; }
+
+__attribute__((constructor(101))) static void paint_stack(void) { memset(stack, PAINT, sizeof stack); }
+
+size_t lictor_pico_used_stack(void) {
+    const uint8_t *bytes = (const uint8_t *)stack;
+    size_t unused = sizeof stack[0];
+    while (unused < sizeof stack && bytes[unused] == PAINT) unused++;
+    return sizeof stack - unused;
 }

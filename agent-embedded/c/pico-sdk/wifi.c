@@ -9,6 +9,8 @@
 
 /* The time for one attempt to join, and for the chip to leave a network. */
 enum { ATTEMPT_MS = 15000, LEAVE_MS = 2000 };
+/* The time between two readings of the signal. */
+enum { SIGNAL_MS = 5000 };
 
 static lictor_network networks[2];
 static int chosen;
@@ -33,6 +35,15 @@ static void note_failure(void) {
         logged_statuses[chosen] = status;
     }
     chosen = lictor_wifi_choose(status == CYW43_LINK_BADAUTH ? LICTOR_REFUSED : LICTOR_UNKNOWN, networks);
+}
+
+static void note_signal(void) {
+    static absolute_time_t next;
+    if (!time_reached(next)) return;
+    next = make_timeout_time_ms(SIGNAL_MS);
+    int32_t dbm;
+    const bool is_known = state == JOINED && cyw43_wifi_get_rssi(&cyw43_state, &dbm) == 0;
+    lictor_set_signal(is_known ? dbm : 0);
 }
 
 /* Leaves the network if it leads to no server. */
@@ -87,6 +98,7 @@ int lictor_pico_network_start(const lictor_network *network) {
 
 bool lictor_pico_network_poll(int wait_ms) {
     keep_joined();
+    note_signal();
     cyw43_arch_wait_for_work_until(make_timeout_time_ms((uint32_t)wait_ms));
     /* This takes all frames that wait. */
     cyw43_arch_poll();

@@ -5,14 +5,15 @@ use std::{fs, net::IpAddr, path::PathBuf, process::Command, sync::LazyLock, time
 use agent_tests::{
     Result,
     c_device::{TIMEOUT, rotate_the_key, source},
-    cli::{is_refused, output},
+    cli::{has, is_refused, output},
     cluster::Cluster,
     faults::Load,
     hardware::ota::NUMBER,
+    http::{list, text},
     peers::root,
     pico::{self, Pico},
     sdk::{Project, Thermo},
-    wait,
+    subject, wait,
 };
 use serde_json::json;
 use smoltcp::{
@@ -242,6 +243,100 @@ fn a_board_with_a_watchdog_knows_why_it_has_restarted() -> Result<()> {
     kitchen.has_started("3 software")?;
     kitchen.obeys(&["identify", "-duration=2s"])?;
     kitchen.has_started("4 watchdog")
+}
+
+/// Waits for the crash with this `cause`, and checks that its backtrace has these functions in a row. Each comes with the comment
+/// on its line of `main.c`. Returns all callers that are certain.
+fn has_crashed(desk: &Desk, cause: &str, functions: &[(&str, &str)]) -> Result<String> {
+    let main = fs::read_to_string(desk.project.path("main.c"))?;
+    let mut expected = Vec::new();
+    for (function, comment) in functions {
+        let index = main.lines().position(|line| line.ends_with(&format!("/* {comment} */"))).ok_or(*comment)?;
+        expected.push(format!("{function} main.c:{}", index + 1));
+    }
+    let elf = desk.project.path(FIRMWARE);
+    let group = wait::until(cause, TIMEOUT, || {
+        let all =
+            desk.cluster.manager().json(&format!("device crashes -format=json -elf={} kitchen", elf.display()))?;
+        let group = list(&all["Groups"]).iter().find(|group| group["Cause"] == cause);
+        Ok(group.ok_or_else(|| all.to_string())?.clone())
+    })?;
+    let certain = list(&group["Backtrace"]).iter().filter(|frame| frame["IsGuess"] != true);
+    let frames = certain.map(|frame| {
+        let file = text(frame, "File").rsplit('/').next().unwrap_or_default();
+        format!("{} {file}:{}", text(frame, "Function"), frame["Line"])
+    });
+    let frames = frames.collect::<Vec<_>>().join("\n");
+    has(&frames, &expected.join("\n"))?;
+    // The place is the first of these lines, or for a hang its function.
+    let has_place = expected[0].split(' ').any(|part| group["Place"] == part);
+    wait::check(has_place && group["Count"] == 1, || group.to_string())?;
+    Ok(frames)
+}
+
+#[test]
+fn faults_panics_and_hangs_have_backtraces() -> Result<()> {
+    subject::built("agent-log", "lictor-defmt")?;
+    let project = write_project()?;
+    let (callbacks, _) = project.files("c")[0].split_once("int main").ok_or("the page has no main")?;
+    fs::write(project.path("main.c"), [callbacks, &fs::read_to_string(source("pico_crashes.c"))?].concat())?;
+    let desk = Desk::new(project)?;
+    let symbols = output(Command::new("arm-none-eabi-nm").arg(desk.project.path(FIRMWARE)))?;
+    has(&symbols, "200000c0 B lictor_pico_crash_memory\n")?;
+    let board = desk.add_kitchen()?;
+    let kitchen = desk.thermo("kitchen");
+    let order = |number: u8| kitchen.obeys(&["identify", &format!("-duration={number}s")]);
+    kitchen.has_started("1 power-on")?;
+    kitchen.node().wait_for_output("board", " heap=")?;
+    kitchen.node().wait_for_output("board", " stack=")?;
+
+    // A report from this would stay, and take the place of the next one.
+    order(4)?;
+    board.log.wait_for_new(0, "the watchdog was fed directly", TIMEOUT);
+
+    order(1)?;
+    kitchen.has_started("2 panic pico-sdk")?;
+    let callers =
+        [("read_register", "the fault"), ("measure", "the call before the fault"), ("check_bus", "the callback")];
+    let frames = has_crashed(&desk, "hard fault", &callers)?;
+    // The backtrace goes on through the library.
+    has(&frames, "run_agent lictor_pico.c:")?;
+
+    order(2)?;
+    kitchen.has_started("3 panic pico-sdk")?;
+    has_crashed(&desk, "panic", &[("move_door", "the panic"), ("main", "the main loop")])?;
+
+    order(3)?;
+    kitchen.has_started("4 watchdog")?;
+    let callers =
+        [("wait_for_motor", "the hang"), ("move_door", "the call before the hang"), ("main", "the main loop")];
+    has_crashed(&desk, "hang", &callers)?;
+
+    order(5)?;
+    kitchen.has_started("5 software")?;
+    kitchen.has_logged(&["the project's handler"])?;
+
+    // `device setup` has kept the ELF file.
+    let said = kitchen.obeys(&["crashes"])?;
+    has(&said, "wait_for_motor: hang, once")
+}
+
+const OWN_HANDLER: &str = r#"
+#include "hardware/watchdog.h"
+
+void isr_hardfault(void) { watchdog_reboot(0, 0, 0); }
+"#;
+
+#[test]
+fn a_project_keeps_its_own_handler_of_hard_faults() -> Result<()> {
+    let project = write_project()?;
+    fs::write(project.path("main.c"), [project.files("c")[0], OWN_HANDLER].concat())?;
+    let desk = Desk::new(project)?;
+    let mut board = desk.add_kitchen()?;
+    desk.thermo("kitchen").has_started("1 power-on")?;
+    board.fault()?;
+    desk.thermo("kitchen").has_started("2 software")?;
+    build(&desk.project, "pico -DLICTOR_CRASHES=OFF")
 }
 
 /// Occupies the gossip port until the board has had an address for one poll.
