@@ -164,6 +164,9 @@ fn cargo(action: &str, target: &str, features: &str) -> Result<Command> {
         let mut command = toolchain.cargo_without_frame_pointer(target, "core", &args)?;
         command.env("CARGO_UNSTABLE_BUILD_STD_FEATURES", "optimize_for_size");
         command
+    } else if target.starts_with("thumb") {
+        // With a frame pointer, the unwind tables need its value, which a crash report does not have.
+        toolchain.cargo_without_frame_pointer(target, "core", &args)?
     } else {
         toolchain.cargo(target, "core", &args)
     };
