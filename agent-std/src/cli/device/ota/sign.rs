@@ -453,7 +453,7 @@ mod tests {
         write("door", &elf(&[(0x1000_4000, b"a")]), 400);
         write("door-second", &elf(&[(0x100f_f000, b"b")]), 200);
         write("door.d", format!("door: {0}/build.rs {0}/my\\ main.rs\n", folder.path().display()).as_bytes(), 400);
-        let images = || images(folder.path(), "door", slots("door", Some("rp2040")).unwrap());
+        let images = || images(folder.path(), "door", slots("door", Some("rp2040")).unwrap()).map(|built| built.images);
         for source in ["my main.rs", "Cargo.lock"] {
             write(source, b"", 300);
             assert!(images().unwrap_err().contains("door-second was built before"));
@@ -502,7 +502,7 @@ mod tests {
     fn an_esp32_gets_one_image() {
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str, bytes: &[u8]| std::fs::write(folder.path().join(name), bytes).unwrap();
-        let images = || images(folder.path(), "esp32-c3", Slots::Mapped(esp_image::C3));
+        let images = || images(folder.path(), "esp32-c3", Slots::Mapped(esp_image::C3)).map(|built| built.images);
         let program = esp_image::tests::elf(&[(0x3C00_0020, 256), (0x4201_0020, 8)]);
         write("default.elf", &program);
         write("default.partitions.csv", b"factory, app, factory, 0x10000, 0x3e0000\n");
