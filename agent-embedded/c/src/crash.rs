@@ -119,9 +119,7 @@ impl Range {
         }
         // Thumb code may begin at address 0, or lie among data. So many other words point into it.
         // SAFETY: these bytes are in the range, which is readable by the header's contract.
-        let [first, second] = unsafe { self.start.with_addr((address & !1) - 4).cast::<[u16; 2]>().read() };
-        let is_bl = first & 0xf800 == 0xf000 && second & 0xd000 == 0xd000;
-        let is_blx = second & 0xff87 == 0x4780;
-        !address.is_multiple_of(2) && (is_bl || is_blx)
+        let before = unsafe { self.start.with_addr((address & !1) - 4).cast::<[u16; 2]>().read() };
+        !address.is_multiple_of(2) && backtrace::ends_with_thumb_call(before)
     }
 }

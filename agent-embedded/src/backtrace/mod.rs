@@ -40,6 +40,14 @@ pub fn scan(crash: &mut Crash, stack: impl Iterator<Item = u32>, is_return_addre
     }
 }
 
+/// Whether two halfwords of Thumb code end with `bl` or `blx`, so that the address behind them can be a return address.
+#[inline]
+pub fn ends_with_thumb_call([first, second]: [u16; 2]) -> bool {
+    let is_bl = first & 0xf800 == 0xf000 && second & 0xd000 == 0xd000;
+    let is_blx = second & 0xff87 == 0x4780;
+    is_bl || is_blx
+}
+
 /// What a function has saved at its frame pointer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Frame {

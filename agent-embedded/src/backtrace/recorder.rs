@@ -5,7 +5,7 @@ use core::{ops::Range, ptr};
 
 use agent_core::{crash::MAX_CALLERS, log_ring::Code};
 
-use super::{Cause, Crash, CrashMemory, frames, release, scan};
+use super::{Cause, Crash, CrashMemory, ends_with_thumb_call, frames, release, scan};
 
 /// On a Cortex-M, a handler's return address is at least this (`EXC_RETURN`).
 const EXCEPTION_RETURN: u32 = 0xffff_ff00;
@@ -211,10 +211,7 @@ impl Recorder {
         }
         // SAFETY: `new` has the promise for the word that contains this half.
         let half = |address: u32| (unsafe { read(address & !3) } >> (address % 4 * 8)) as u16;
-        let [first, second] = [half(word - 5), half(word - 3)];
-        let is_bl = first & 0xf800 == 0xf000 && second & 0xd000 == 0xd000;
-        let is_blx = second & 0xff87 == 0x4780;
-        !word.is_multiple_of(2) && (is_bl || is_blx)
+        !word.is_multiple_of(2) && ends_with_thumb_call([half(word - 5), half(word - 3)])
     }
 
     /// Returns a word of the RAM, or `None` if `address` is none.
