@@ -202,7 +202,7 @@ impl Job {
     }
 
     fn check_summary(&self, world: &World, summary: &Summary, total: usize) {
-        let Summary { done, failed, ref last_line, .. } = *summary;
+        let (done, failed, last_line) = (summary.done, summary.failed.len(), &summary.last_line);
         assert!(last_line.contains(&format!("{done} of {total}")), "{last_line}");
         assert_eq!(last_line.starts_with("All boards"), done == total, "{last_line}");
         let has_it = |board: &usize| self.is_kept_by(world, *board);
