@@ -16,7 +16,7 @@ set(LICTOR_PORT lwip_raw)
 set(LICTOR_PROCESSOR cortex-m0)
 set(here "${CMAKE_CURRENT_SOURCE_DIR}")
 add_subdirectory("${here}/.." library)
-option(LICTOR_QUIET "Save 17 KB of flash, and do not log why a join or registration fails" OFF)
+option(LICTOR_QUIET "Save 16 KB of flash, and do not log why a join or registration fails" OFF)
 option(LICTOR_CRASHES "Record faults, panics and hangs for `lictor device crashes`" ON)
 
 add_library(lictor_pico INTERFACE)
