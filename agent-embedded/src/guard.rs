@@ -19,13 +19,15 @@ use crate::{
     clock::now,
     crash,
     fmt::log,
-    report::{self, Report, Reset},
+    report::{self, Report, Reset, Sparing},
     update::Panic,
     wifi,
 };
 
 /// Time between two feedings, in seconds.
 const INTERVAL_SECS: u64 = 2;
+/// An agent that defers outputs for so long has `low_bandwidth`.
+const METERED_DEFERRAL: Duration = Duration::from_secs(3600);
 const CHECK: CheckDef<'static> = CheckDef::ttl(report::CHECK, Duration::from_secs(30));
 
 /// A hardware watchdog that runs, with a timeout of at least 5 s.
@@ -107,12 +109,13 @@ impl<W: Watchdog> Guard<W> {
     ) -> ! {
         // Let the task for updates set the reason first: a corrected output would take minutes to reach the catalog.
         yield_now().await;
-        if !report(lictor, reset, panic) && lictor.command(Command::RegisterCheck(&CHECK)).is_err() {
+        let mut sparing = Sparing::default();
+        if !report(lictor, reset, panic, &mut sparing) && lictor.command(Command::RegisterCheck(&CHECK)).is_err() {
             log!(error, "the agent has no room for the check {}", CHECK.id);
             lictor.mark_incomplete();
         }
         while self.liveness.is_alive(lictor, stack.is_link_up()) {
-            report(lictor, reset, panic);
+            report(lictor, reset, panic, &mut sparing);
             if self.liveness.needs_network_reset(lictor) {
                 log!(warn, "nothing arrives: starting the network chip again");
                 restart_network().await;
@@ -133,7 +136,7 @@ impl<W: Watchdog> Guard<W> {
 }
 
 /// Updates the board's check. Returns whether there is one.
-fn report(lictor: &Link<'_>, reset: Reset, panic: Option<Panic>) -> bool {
+fn report(lictor: &Link<'_>, reset: Reset, panic: Option<Panic>, sparing: &mut Sparing) -> bool {
     let writes = cfg!(feature = "persist").then(|| lictor.counters().kept);
     let report = Report { reset, uptime: now().saturating_since(Instant::ZERO), writes, rssi: None, hour: None };
     let output = match panic {
@@ -144,6 +147,12 @@ fn report(lictor: &Link<'_>, reset: Reset, panic: Option<Panic>) -> bool {
         }
         None => lictor.with_agent(|agent| report.with_vitals(agent.start_reason())),
     };
+    let output = lictor.with_agent(|agent| match agent.local().check(CHECK.id) {
+        Some(check) if agent.local().update_interval() >= METERED_DEFERRAL => {
+            sparing.choose(now(), check.output(), output)
+        }
+        _ => output,
+    });
     lictor.report(CHECK.id, Health::Passing, output.as_str()).is_ok()
 }
 

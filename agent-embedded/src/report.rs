@@ -8,7 +8,12 @@
 //! so a board that has run for weeks writes to the catalog once a day. The traffic of the last hour is rounded for the
 //! same reason, and so are the [`vitals`].
 
-use agent_core::{agent::Agent, config::Traffic, time::Duration, wire::rpc::Text};
+use agent_core::{
+    agent::Agent,
+    config::Traffic,
+    time::{Duration, Instant},
+    wire::rpc::Text,
+};
 use heapless::{CapacityError, string::StringView};
 
 use crate::vitals;
@@ -21,6 +26,42 @@ pub const FIRMWARE: &str = "firmware";
 pub const CHECK: &str = "board";
 /// Bytes of [`Report::with_vitals`]. The agent cuts an output that is longer than its check's share of the memory `text`.
 pub const MAX_OUTPUT: usize = 128;
+
+/// Keeps vitals that always vary from causing traffic, for a board with `low_bandwidth`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sparing {
+    paused_until: Instant,
+}
+
+impl Sparing {
+    /// Least time between two changes of only the vitals. Each takes about 0.5 % of a remote board's daily traffic.
+    pub const PAUSE: Duration = Duration::from_secs(2 * 3600);
+
+    /// Returns the `next` output of [`Report::with_vitals`], or the check's `last` one if the change can wait.
+    pub fn choose(&mut self, now: Instant, last: &str, next: Text<MAX_OUTPUT>) -> Text<MAX_OUTPUT> {
+        if now >= self.paused_until {
+            self.paused_until = now + Self::PAUSE;
+        } else if !last.is_empty() && !differs_before_vitals(last, next.as_str()) {
+            return Text::new(last);
+        }
+        next
+    }
+}
+
+/// Whether two outputs differ in their first two values, which are the reason of the start and the uptime.
+pub fn differs_before_vitals(last: &str, next: &str) -> bool {
+    let mut values = 0;
+    for (old, new) in last.bytes().zip(next.bytes()) {
+        if old != new {
+            return true;
+        }
+        values += u8::from(new == b'=');
+        if values == 2 && new == b' ' {
+            break;
+        }
+    }
+    false
+}
 
 /// Why a board started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -264,5 +305,22 @@ mod tests {
         let minutes = |minute: u64| Duration::from_secs(60 * minute);
         let changes = (0..30 * 1440).filter(|minute| rounded(minutes(*minute)) != rounded(minutes(minute + 1))).count();
         assert_eq!(changes, 5 + 2 + 3 + 22 + 30);
+    }
+
+    #[test]
+    fn with_low_bandwidth_only_a_new_uptime_does_not_wait() {
+        let (mut sparing, mut last) = (Sparing::default(), Text::EMPTY);
+        let steps = [
+            (0, "reset=panic a.rs:1 uptime=2d rssi=-60", true),
+            (1, "reset=panic a.rs:1 uptime=2d rssi=-70", false),
+            (2, "reset=panic a.rs:1 uptime=3d rssi=-70", true),
+            (119, "reset=panic a.rs:1 uptime=3d rssi=-80", false),
+            (120, "reset=panic a.rs:1 uptime=3d rssi=-80", true),
+            (121, "reset=panic a.rs:1 uptime=3d rssi=-60", false),
+        ];
+        for (minutes, next, is_taken) in steps {
+            last = sparing.choose(Instant::ZERO + Duration::from_secs(60 * minutes), last.as_str(), Text::new(next));
+            assert_eq!(last.as_str() == next, is_taken, "{minutes}");
+        }
     }
 }

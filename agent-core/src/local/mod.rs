@@ -170,6 +170,11 @@ impl<'m> Local<'m> {
         self.slots.keys(CHECK).filter_map(|key| self.check_at(usize::from(key & !CHECK)))
     }
 
+    /// The mean time for which a change of only a check's output waits.
+    pub fn update_interval(&self) -> Duration {
+        self.update_interval
+    }
+
     /// The check with this id.
     pub fn check(&self, id: &str) -> Option<Check<'_>> {
         self.check_at(self.check_index(id)?)

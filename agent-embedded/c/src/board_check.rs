@@ -6,26 +6,21 @@
 use agent_core::{
     agent::{Agent, CheckId},
     checks::Health,
-    time::{Duration, Instant},
-    wire::rpc::Text,
+    time::Instant,
 };
-use agent_embedded::report::{CHECK, MAX_OUTPUT, Report, Reset};
-
-/// With low bandwidth, the least time between two changes of only the vitals. Each sync takes about 0.5 % of a day's traffic.
-const SPARING_PAUSE: Duration = Duration::from_secs(2 * 3600);
+use agent_embedded::report::{CHECK, Report, Reset, Sparing, differs_before_vitals};
 
 /// What the check remembers between its runs.
 pub struct BoardCheck {
     is_low_bandwidth: bool,
     /// The most words that an output has had. A signal that comes and goes is new only once.
     most_words: u8,
-    /// With low bandwidth, the output keeps its vitals until then.
-    paused_until: Instant,
+    sparing: Sparing,
 }
 
 impl BoardCheck {
     pub fn new(is_low_bandwidth: bool) -> Self {
-        BoardCheck { is_low_bandwidth, most_words: 0, paused_until: Instant::ZERO }
+        BoardCheck { is_low_bandwidth, most_words: 0, sparing: Sparing::default() }
     }
 
     /// `writes` is the number of times that the state was saved.
@@ -43,27 +38,9 @@ impl BoardCheck {
 
         if has_new_word || (has_new_uptime && !self.is_low_bandwidth) {
             agent.handle_check(now, id, Health::Passing, "");
-        } else if !has_new_uptime && now < self.paused_until {
-            output = Text::<MAX_OUTPUT>::new(last);
-        }
-        if self.is_low_bandwidth && now >= self.paused_until {
-            self.paused_until = now + SPARING_PAUSE;
+        } else if self.is_low_bandwidth {
+            output = self.sparing.choose(now, last, output);
         }
         agent.handle_check(now, id, Health::Passing, output.as_str());
     }
-}
-
-/// Whether two outputs differ in their first two values, which are the reason of the start and the uptime.
-fn differs_before_vitals(last: &str, next: &str) -> bool {
-    let mut values = 0;
-    for (old, new) in last.bytes().zip(next.bytes()) {
-        if old != new {
-            return true;
-        }
-        values += u8::from(new == b'=');
-        if values == 2 && new == b' ' {
-            break;
-        }
-    }
-    false
 }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use agent_core::rand::Rng;
-use agent_embedded::provision::Settings;
+use agent_embedded::{provision::Settings, report::Sparing};
 use serde_json::{Value, json};
 
 use super::proc::Usage;
@@ -31,6 +31,8 @@ use crate::{
 const INTERVALS: [usize; 2] = [30, 240];
 /// The mean time between two syncs, in seconds.
 const SYNC_SECS: usize = 1800;
+/// What the vitals add to the output of the check `board`.
+const VITALS: &str = " rssi=-60 heap=141000 stack=10100 battery=100";
 /// Time limit for all boards to be heard. It is longer than the leader's grace for 10,000.
 const PATIENCE: Duration = Duration::from_secs(400);
 /// Number of threads that create tokens.
@@ -52,6 +54,8 @@ struct Fleet {
     /// The most IP bytes of an idle heartbeat, and of a sync that finds no difference.
     heartbeat_bytes: AtomicUsize,
     sync_bytes: AtomicUsize,
+    /// The IP bytes of a new output of the check `board`, without the heartbeat that it interrupts.
+    output_bytes: AtomicUsize,
 }
 
 /// Runs `boards` boards, watches the idle servers for `span`, and prints a table.
@@ -123,6 +127,9 @@ fn measure(cluster: &mut Cluster, fleet: &Fleet, boards: usize, span: Duration, 
 
     let (heartbeat, sync) = (fleet.heartbeat_bytes.load(Relaxed), fleet.sync_bytes.load(Relaxed));
     let [usual, low] = INTERVALS.map(|secs| (86_400 / secs * heartbeat + 86_400 / SYNC_SECS * sync) as f64 / 1e6);
+    // Vitals that always change are sent after each pause, and each sync reads them back.
+    let (output, changes) = (fleet.output_bytes.load(Relaxed), 86_400_000_000 / Sparing::PAUSE.as_micros() as usize);
+    let with_vitals = 1.0 + (changes * (heartbeat + output) + 86_400 / SYNC_SECS * VITALS.len()) as f64 / 1e6 / low;
     let sites = boards.div_ceil(SITE_SIZE);
     println!(
         "| {boards} remote boards at {sites} sites, on three servers | measured |\n\
@@ -133,9 +140,10 @@ fn measure(cluster: &mut Cluster, fleet: &Fleet, boards: usize, span: Duration, 
          | servers' memory per board, together; without its stored policy and token | {all:.1} KB; {connected:.1} KB |\n\
          | `find()` of a service that all boards have; that only its own site has; by a board without a site | \
          {at_site:.2} ms; {of_own_site:.2} ms; {without_site:.2} ms |\n\
-         | a board's IP traffic per day; with `low_bandwidth` | {usual:.2} MB; {low:.2} MB |\n\n\
-         Memory is private memory, without the kernel's sockets. Traffic is computed from {heartbeat} bytes per heartbeat and \
-         {sync} per sync: the measured records, each with 40 bytes of headers and an acknowledgement of 40.\n"
+         | a board's IP traffic per day; with `low_bandwidth` | {usual:.2} MB; {low:.2} MB |\n\
+         | the latter with vitals that always change, divided by it | {with_vitals:.2} |\n\n\
+         Memory is private memory, without the kernel's sockets. Traffic is computed from {heartbeat} bytes per heartbeat, \
+         {sync} per sync and {output} per new output: the measured records, each with 40 bytes of headers and an acknowledgement of 40.\n"
     );
     Ok(())
 }
@@ -320,7 +328,7 @@ impl<'a> Board<'a> {
 
     fn register(&mut self, channel: &mut Channel) -> Result<()> {
         self.read_node(channel)?;
-        let check = |id, service, output| json!({"CheckID": id, "Name": id, "ServiceID": service, "Status": "passing", "Type": "ttl", "Output": output});
+        let check = |id, service, output: &str| json!({"CheckID": id, "Name": id, "ServiceID": service, "Status": "passing", "Type": "ttl", "Output": output});
         let report = "reset=power-on uptime=3d writes=2 rssi=-60 sent=20k received=20k";
         let node = json!({
             "ID": self.heartbeat["ID"], "Address": self.heartbeat["Address"], "TaggedAddresses": {},
@@ -328,6 +336,13 @@ impl<'a> Board<'a> {
             "Service": {"ID": "thermo", "Service": "thermo", "Port": 80},
             "Checks": [check("service:thermo", "thermo", "21 °C"), check("board", "", report)],
         });
+        if self.fleet.output_bytes.compare_exchange(0, 1, Relaxed, Relaxed).is_ok() {
+            let (mut alone, bytes) = (node.clone(), channel.ip_bytes);
+            alone["Service"] = Value::Null;
+            alone["Checks"] = json!([check("board", "", &format!("{report}{VITALS}"))]);
+            self.call(channel, "Catalog.Register", alone)?;
+            self.fleet.output_bytes.store(channel.ip_bytes - bytes, Relaxed);
+        }
         self.call(channel, "Catalog.Register", node)?;
         self.is_registered = true;
         Ok(())
