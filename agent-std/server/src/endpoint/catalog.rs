@@ -31,7 +31,7 @@ pub(super) async fn register(call: Call<'_>) -> CallResult {
         let request = checked(args, &call.shared.config.datacenter)?;
         let may = call.shared.authorizer(&args.token)?;
         if args.from_board || is_board_token(&call.shared.config.store.state(), &args.token, &*may) {
-            Box::pin(register_for_board(call, request, &*may)).await?;
+            Box::pin(register_for_board(call, request, &args.token)).await?;
         } else {
             let command = command::registration(&*authorized(&call, request, &*may)?).map_err(RpcError::from)?;
             let _in_order = call.shared.write_order.admit(&call.shared.config.store, &args.node, args.sequence).await?;
@@ -72,7 +72,7 @@ fn mark_passing(error: CallError) -> CallError {
 async fn register_for_board(
     call: Call<'_>,
     mut request: Cow<'_, RegisterRequest>,
-    may: &dyn Authorizer,
+    token: &str,
 ) -> Result<(), Unanswered> {
     let is_from_machine = board_writes::is_entry_of_machine(&request);
     if is_from_machine {
@@ -84,6 +84,8 @@ async fn register_for_board(
     let turn = call.shared.quotas.turn(&request.node).await;
     // A new leader may not have applied all registrations yet.
     call.shared.may_read(Freshness::Default).await?;
+    // The board may have been removed while this call has waited for its turn.
+    let may = &*call.shared.authorizer(token)?;
     let claimed = site::of(request.node_meta.as_ref());
     if let Some(required) = board_writes::site::required(&call.shared.config.store.state(), may)
         && claimed != required
@@ -127,12 +129,10 @@ async fn register_for_board(
         // The turn must last until the command is applied, even if the caller hangs up.
         let written = tokio::spawn(async move {
             let _turn = turn;
-            if let Some(checks) = outputs
-                && shared.write_outputs(checks).await
-            {
-                return Ok(());
+            match outputs {
+                Some(checks) => shared.write_outputs(checks).await,
+                None => shared.propose(command).await.map(drop),
             }
-            shared.propose(command).await.map(drop)
         });
         written.await.map_err(|_| RpcError::NoLeader)??;
     }

@@ -84,8 +84,9 @@ pub enum Lock {
 }
 
 /// Why this server could not answer a call itself.
+#[derive(Clone)]
 pub enum Unanswered {
-    /// Another server may lead by now. The call must be tried again.
+    /// Another server may lead by now, or what the call has checked is out of date. The call must be tried again.
     Moved,
     /// The call failed, and this is the answer.
     Failed(CallError),

@@ -1,7 +1,8 @@
 //! Tests that the new outputs of boards share Raft writes, and that nothing else waits for them.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use agent_rpc::authorizer::{Authorizer, Tokens};
 use agent_store::state::command::Command;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -59,17 +60,38 @@ async fn other_changes_do_not_wait() {
     }
 }
 
+/// One token, which may do everything until it is deleted.
+#[derive(Default)]
+struct Deletable(AtomicBool);
+
+impl Tokens for Deletable {
+    fn authorizer(&self, _: &str) -> Result<Arc<dyn Authorizer>, RpcError> {
+        if self.0.load(Relaxed) { Err(RpcError::endpoint("ACL not found")) } else { Ok(Arc::new(AllowAll)) }
+    }
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_check_that_is_deleted_meanwhile_costs_no_other_output() {
-    let (server, _) = fake_consensus::server();
-    for (node, output) in [("a", "0"), ("b", "0"), ("a", "1")] {
+async fn a_board_that_is_removed_meanwhile_stays_out_and_costs_the_others_nothing() {
+    let ((open, consensus), token) = (fake_consensus::server(), Arc::new(Deletable::default()));
+    let server = fake_consensus::guarded_by(&open, token.clone());
+    for (node, output) in [("a", "0"), ("b", "0"), ("c", "0"), ("a", "1")] {
         report(&server, node, output).await;
     }
-    let delete = async {
+    let (rpc, index) = (Rpc::new(server.clone()), consensus.index.load(Relaxed));
+    let is_refused = async |output| {
+        let request: RegisterRequest = serde_json::from_value(registration("a", "passing", output)).unwrap();
+        let reply: Result<Empty, _> = rpc.call("Catalog.Register", &request).await;
+        reply.is_err()
+    };
+    let remove = async {
         sleep(Duration::from_millis(500)).await;
-        let request = DeregisterRequest { node: "a".into(), check_id: "air".into(), ..<_>::default() };
+        token.0.store(true, Relaxed);
+        let request = DeregisterRequest { node: "a".into(), ..<_>::default() };
         server.propose(Command::Deregister(request)).await.unwrap();
     };
-    let (a, b, ()) = tokio::join!(report(&server, "a", "2"), report(&server, "b", "3"), delete);
-    assert_eq!([a, b], ["2", "3"]);
+    // The second call of the board waits for its turn.
+    let (first, second, b, c, ()) =
+        tokio::join!(is_refused("2"), is_refused("3"), report(&server, "b", "4"), report(&server, "c", "5"), remove);
+    assert!(first && second && server.store().state().node("a").is_none());
+    assert_eq!((b.as_str(), c.as_str(), consensus.index.load(Relaxed) - index), ("4", "5", 2));
 }
