@@ -126,12 +126,19 @@ pub struct Range<F> {
     limits: Limits,
     /// `None` before the first reading, for which there is no hysteresis.
     before: Option<Health>,
+    /// The unit, if the number counts its tenths.
+    tenths_of: Option<&'static str>,
 }
 
 impl<E, F: FnMut() -> Result<i32, E>> Range<F> {
     /// Judges what `read` gives by `limits`. A failure to read is critical.
     pub fn new(read: F, limits: Limits) -> Self {
-        Range { read, limits, before: None }
+        Range { read, limits, before: None, tenths_of: None }
+    }
+
+    /// The same for a number and limits in tenths of `unit`. The output for 215 is then `21.5 °C`.
+    pub fn in_tenths(unit: &'static str, read: F, limits: Limits) -> Self {
+        Range { tenths_of: Some(unit), ..Range::new(read, limits) }
     }
 }
 
@@ -142,7 +149,14 @@ impl<E, F: FnMut() -> Result<i32, E>> Probe for Range<F> {
             return Health::Critical;
         };
         let mut text = rpc::Text::<OUTPUT>::new(if number < 0 { "-" } else { "" });
-        text.push_number(number.unsigned_abs().into());
+        let digits = number.unsigned_abs();
+        if let Some(unit) = self.tenths_of {
+            text.push_number((digits / 10).into());
+            text.push(&[b'.', b'0' + (digits % 10) as u8, b' ']);
+            text.push(unit.as_bytes());
+        } else {
+            text.push_number(digits.into());
+        }
         // Both texts have the same capacity.
         let _ = output.push_str(text.as_str());
         let health = self.limits.evaluate(self.before.unwrap_or(Health::Passing), number);
@@ -549,6 +563,16 @@ mod tests {
             assert_eq!(both(), [Health::Critical, Health::Passing]);
             level.set(None);
             assert_eq!(both(), [Health::Critical; 2]);
+        }
+    }
+
+    #[test]
+    fn tenths_have_a_point_and_their_unit() {
+        let limits = Limits { passing: (-100, 300), warning: (-100, 400), hysteresis: 0 };
+        for (number, expected) in [(215, "21.5 °C"), (-3, "-0.3 °C")] {
+            let mut output = Text::new();
+            let health = Range::in_tenths("°C", || Ok::<_, ()>(number), limits).probe(&mut output);
+            assert_eq!((health, output.as_str()), (Health::Passing, expected));
         }
     }
 }

@@ -210,7 +210,7 @@ async fn main(spawner: Spawner) {
     // Thermometer: the sensor in the chip.
     let mut converter = Adc::new_blocking(chip.ADC, adc::Config::default());
     let mut sensor = Channel::new_temp_sensor(chip.ADC_TEMP_SENSOR);
-    let mut temperature = Range::new(|| converter.blocking_read(&mut sensor).map(tenths), LIMITS);
+    let mut temperature = Range::in_tenths("°C", || converter.blocking_read(&mut sensor).map(tenths), LIMITS);
     // end
     // Lictor: the agent runs forever.
     defmt::info!("the agent runs");
