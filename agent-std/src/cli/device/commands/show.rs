@@ -40,7 +40,8 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Shows the health and the settings of a board",
     usage: "[options] NAME | IMAGE",
     about: "Shows the board NAME: its model, address, health and readings, the settings that it has confirmed and \
-            those that are pending, its site and rules, and the state of its token. Secrets are never shown.\n\n\
+            those that are pending, its site and rules, and the state of its token. Secrets are never shown. For a device, \
+            and without the cluster directory, it shows what the catalog has.\n\n\
             IMAGE is a file with settings or credentials, or a page that was read out of a board's flash. \"-\" is standard \
             input.\n\n\
             $ {cmd} device show oven\n\
@@ -62,26 +63,30 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let has_record = store.as_ref().is_ok_and(|store| store.path(&argument).exists());
     let is_image =
         argument == "-" || Path::new(&argument).is_file() || !has_record && argument.contains(['.', '/', '\\']);
-    let mut readings = String::new();
-    let shown = if is_image {
-        of_image(context, &argument)?
+    let (shown, readings) = if is_image {
+        (of_image(context, &argument)?, String::new())
     } else {
-        let store = store?;
-        match Access::required(context, matches).and_then(|access| of_board(context, &access, &argument)) {
-            Ok((shown, paragraph)) => {
-                readings = paragraph;
-                shown
+        let with_record = store.and_then(|store| {
+            let access = Access::required(context, matches);
+            match access.and_then(|access| of_board(context, &access, &argument)) {
+                Err(error) if has_record && !matches!(error, Error::NoRecord(_)) => {
+                    let record = store.read(&argument)?;
+                    context.complain(&format!("Warning: this record was not compared with the cluster. {error}"));
+                    let mut shown = of_record(&record, "unknown");
+                    shown["health"] = json!("unknown");
+                    let readings = in_catalog(context, matches, &argument).map(|entry| add_entry(&mut shown, entry));
+                    Ok((shown, readings.unwrap_or_default()))
+                }
+                other => other,
             }
-            Err(error @ Error::NoRecord(_)) => return Err(error.into()),
-            Err(error) if has_record => {
-                let record = store.read(&argument)?;
-                context.complain(&format!("Warning: this record was not compared with the cluster. {error}"));
-                let mut shown = of_record(&record, "unknown");
-                shown["health"] = json!("unknown");
-                shown
-            }
-            Err(error) => return Err(error.into()),
-        }
+        });
+        // Devices have no record, and neither has a board on another computer.
+        with_record.or_else(|error| {
+            let entry = in_catalog(context, matches, &argument).ok_or(error)?;
+            let mut shown = json!({ "name": argument, "state": "no record is known here" });
+            let readings = add_entry(&mut shown, entry);
+            Ok::<_, Error>((shown, readings))
+        })?
     };
     if wants_json {
         return flags::print_json(context, &shown);
@@ -111,6 +116,25 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     Ok(())
 }
 
+/// Looks a board or device up with the token that `device list` uses.
+fn in_catalog(context: &mut Context<'_>, matches: &ArgMatches, name: &str) -> Option<list::Entry> {
+    let access = Access::optional(context, matches).ok()?;
+    list::entry(&Snapshot::read(context, &access.client, None).ok()?, name)
+}
+
+/// Adds what the catalog says, and returns the paragraph with the readings.
+fn add_entry(shown: &mut Value, entry: list::Entry) -> String {
+    shown["health"] = json!(entry.health);
+    shown["address"] = json!(entry.address);
+    shown["release"] = json!(entry.release);
+    shown["wifi_in_use"] = json!(entry.wifi);
+    shown["readings"] = entry.readings.json;
+    if !entry.model.is_empty() {
+        shown["model"] = json!(entry.model);
+    }
+    entry.readings.text
+}
+
 /// Returns the record of a board, with what the cluster says about it, and the paragraph with its readings.
 fn of_board(context: &mut Context<'_>, access: &Access, name: &str) -> Result<(Value, String), Error> {
     let mut registry = Registry::read(access)?;
@@ -123,17 +147,7 @@ fn of_board(context: &mut Context<'_>, access: &Access, name: &str) -> Result<(V
     let snapshot = Snapshot::read(context, &access.client, None).map_err(Error::request("reading", "the catalog"))?;
     let mut readings = String::new();
     match list::entry(&snapshot, name) {
-        Some(entry) => {
-            shown["health"] = json!(entry.health);
-            shown["address"] = json!(entry.address);
-            shown["release"] = json!(entry.release);
-            shown["wifi_in_use"] = json!(entry.wifi);
-            shown["readings"] = entry.readings.json;
-            readings = entry.readings.text;
-            if !entry.model.is_empty() {
-                shown["model"] = json!(entry.model);
-            }
-        }
+        Some(entry) => readings = add_entry(&mut shown, entry),
         None if record.state == State::Removed => {}
         None => shown["health"] = json!("unknown: the catalog has no such board"),
     }
