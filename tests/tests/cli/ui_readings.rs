@@ -1,13 +1,19 @@
-//! The readings of boards and devices in the web UI: their plots, and the list that is sorted by one.
+//! The readings of boards and devices in the web UI: their plots, and the list that is sorted by one. Both pages also have the
+//! crashes.
+
+use std::time::Duration;
 
 use agent_tests::{
     Result,
     browser::{Browser, with_ui},
     http::Client,
+    pages::has_lines,
+    wait,
 };
 use serde_json::{Value, json};
 
 const MARKUP: &str = "<img src=x>";
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Registers a board with passing checks, each as its ID and output.
 fn register(http: &Client, name: &str, checks: &[(&str, &str)]) -> Result<()> {
@@ -64,6 +70,9 @@ fn readings_are_plotted_and_sort_the_list() -> Result<()> {
     let noise: String = (0..20).map(|at| format!("n{at}={at} ")).collect();
     register(http, "attic", &[(MARKUP, "7"), ("log", &noise)])?;
 
+    // The command needs no record of the board.
+    has_lines(&agent.cli().run("device show oven")?, "Readings:\nheap 44104 B\ntemperature 24.7 °C")?;
+
     browser.open(http, "/ui/dc1/boards")?;
     browser.fill("[name=reading]", "heap")?;
     shows(&browser, ".name a", json!(["gate", "oven", "attic"]))?;
@@ -97,5 +106,33 @@ fn readings_are_plotted_and_sort_the_list() -> Result<()> {
     shows(&browser, "#readings", json!([]))?;
     open_with_plots(&browser, http, 500, &json!("broken"))?;
     browser.sees(&["The readings cannot be read", "broken"])?;
+    browser.ends_well(http, &["Failed to load resource"])
+}
+
+#[test]
+fn the_list_of_boards_and_a_board_have_the_crashes() -> Result<()> {
+    let agent = with_ui().start_server()?;
+    let (http, browser) = (&agent.http, Browser::start()?);
+    for (name, start) in [
+        ("oven", "1 power-on"),
+        ("gate", "1 power-on"),
+        ("oven", "2 panic main.rs:83"),
+        ("gate", "2 panic main.rs:83"),
+        ("gate", "3 watchdog"),
+    ] {
+        let meta = json!({"board": "pico-w", "firmware": "1.4", "lictor-start": start});
+        http.put("/v1/catalog/register", &json!({"Node": name, "Address": "10.0.2.7", "NodeMeta": meta}).to_string())?;
+        wait::until("the history", TIMEOUT, || http.get(&format!("/v1/health/history?node={name}")))?;
+    }
+    wait::until("both places", TIMEOUT, || {
+        let found = http.get("/v1/health/crashes?grouped")?;
+        wait::check(found["Groups"][1].is_object(), || found.to_string())
+    })?;
+
+    browser.open(http, "/ui/dc1/boards")?;
+    shows(&browser, ".crashes .c0 code", json!(["main.rs:83", "unknown"]))?;
+    browser.is_usable("crashes")?;
+    browser.open(http, "/ui/dc1/nodes/oven")?;
+    shows(&browser, ".crashes .c0 code", json!(["main.rs:83"]))?;
     browser.ends_well(http, &["Failed to load resource"])
 }

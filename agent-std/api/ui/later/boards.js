@@ -51,8 +51,8 @@ export default function boards(view) {
   );
   // The list changes far more often, and the servers read the history of all boards for the crashes.
   const more = () => {
-    if (!(Date.now() - view.local.crashes?.at < CRASHES_INTERVAL / 2)) view.local.crashes = { at: Date.now(), read: crashes(view) };
-    return view.local.crashes.read;
+    if (!(Date.now() - view.local.lastCrashes?.at < CRASHES_INTERVAL / 2)) view.local.lastCrashes = { at: Date.now(), read: crashes(view) };
+    return view.local.lastCrashes.read;
   };
   return { ...list, more, early: true, every: CRASHES_INTERVAL, draw: (/** @type {any} */ data, /** @type {any} */ drawCrashes) => [list.draw(data), drawCrashes?.()] };
 }

@@ -14,7 +14,7 @@ const [NAMES, ROWS] = [3, 5];
 const say = {
   title: 'Crashes in the last 30 days',
   failed: 'The crashes cannot be read:',
-  more: 'There are more crashes than this list has.',
+  more: 'Some older crashes are left out, so the counts are too low.',
   backtrace: 'This command prints the backtraces, and turns addresses into files and lines:',
 };
 

@@ -52,6 +52,9 @@ function draw(found) {
 function pointsOf({ Points, Value }, { Step, Age }) {
   const points = Points.map((value, at) => ({ age: Age + (Points.length - 1 - at) * Step, value }));
   if (Age < SAMPLE && Value !== null && points.at(-1)?.value === null) points.pop();
+  // The server keeps the points with fewer digits. That difference is no change.
+  const isSame = (/** @type {number | null} */ value) => value !== null && Value !== null && Math.fround(value) === Math.fround(Value);
+  for (const point of points) if (isSame(point.value)) point.value = Value;
   points.push({ age: 0, value: Value });
   return points.slice(points.findIndex(({ value }) => value !== null));
 }
