@@ -144,7 +144,7 @@ impl Crash {
         self.0[ID_AND_COUNT] >> 8
     }
 
-    /// How often the firmware has crashed at this place before a server had the report, up to 255.
+    /// How often the firmware has crashed in this way before a server had the report, up to 255.
     pub fn count(&self) -> u8 {
         (self.0[ID_AND_COUNT] as u8).max(1)
     }
@@ -219,7 +219,7 @@ impl CrashMemory {
         CrashMemory([const { AtomicU32::new(0) }; WORDS])
     }
 
-    /// Keeps a report. An earlier one that no server has yet stays instead, and counts this crash too if it has the same place.
+    /// Keeps a report. An earlier one that no server has yet stays instead, and counts this crash too if both are equal.
     pub fn keep(&self, crash: &Crash) {
         let earlier = self.load();
         if !earlier.is_intact() {
@@ -227,7 +227,7 @@ impl CrashMemory {
                 place.store(*word, Relaxed);
             }
             self.0[CHECKSUM].store(crash.checksum(), Relaxed);
-        } else if earlier.0[RELEASE..=PC] == crash.0[RELEASE..=PC] && earlier.count() < u8::MAX {
+        } else if earlier.0[HEAD..] == crash.0[HEAD..] && earlier.count() < u8::MAX {
             self.0[ID_AND_COUNT].store(earlier.0[ID_AND_COUNT] + 1, Relaxed);
         }
     }
@@ -317,8 +317,9 @@ mod tests {
         assert!(memory.report().is_none() && !memory.prepare(7));
         memory.keep(&fault(100));
         assert!(memory.prepare(7));
-        memory.keep(&fault(200));
-        memory.keep(&fault(100));
+        let mut other_caller = fault(100);
+        other_caller.set_caller(1, 0x1000_8001);
+        [fault(200), other_caller, fault(100)].iter().for_each(|crash| memory.keep(crash));
         assert!(memory.prepare(9));
         let report = memory.report().unwrap();
         assert_eq!((report.pc(), report.id(), report.count()), (100, 7, 2));

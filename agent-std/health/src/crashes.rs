@@ -14,10 +14,12 @@ use agent_base::model::{BoardCrash, ByteString};
 use agent_core::crash::{Cause, Crash};
 use agent_embedded::update::Panic;
 pub use cause::cause_of;
-pub use groups::{Group, Place, groups};
+pub use groups::{Group, Place, groups, keep_latest};
 
 use crate::restarts;
 
+/// The reason for starts around a crash that no server has seen. The board had no room for their reports.
+const UNSEEN: &str = "unseen";
 /// A restart is recorded at most this long after its report, in milliseconds.
 const RESTART_AFTER_REPORT: u64 = 60_000;
 
@@ -59,14 +61,38 @@ impl<'a> Reason<'a> {
     }
 }
 
+/// An entry for a restart, with the starts that no report has explained yet.
+struct Restart<'a> {
+    time: u64,
+    /// The reason of its last start and its text, if that was a crash.
+    crash: Option<(Reason<'a>, &'a str)>,
+    /// The number of starts before that one, which no server has seen.
+    unseen: u64,
+    /// Whether the board has crashed in this time, so that the unseen starts may be crashes too.
+    has_crashed: bool,
+}
+
+/// Takes the start after `crash` out of `restarts`, which are those that it can have caused.
+fn explain(restarts: &mut [Restart<'_>], crash: &Crash) {
+    let fits = |restart: &Restart<'_>| restart.crash.is_some_and(|(reason, _)| reason.fits(crash));
+    let Some(restart) = restarts.iter_mut().rfind(|restart| fits(restart) || restart.unseen > 0) else { return };
+    if fits(restart) {
+        restart.crash = None;
+    } else {
+        restart.unseen -= 1;
+        restart.has_crashed = true;
+    }
+}
+
 /// Returns the crashes in the history of `node`. `events` are in the order of their times, which are Unix milliseconds.
 pub fn of_board<'a>(node: &str, events: impl Iterator<Item = (u64, Event<'a>)>) -> Vec<BoardCrash> {
     let (mut restarts, mut reports) = (Vec::new(), Vec::new());
     for (time, event) in events {
         match event {
             Event::Restart(cause) => {
-                let text = restarts::reason_in(cause);
-                restarts.extend(Reason::parse(text).map(|reason| (time, reason, text)));
+                let (text, count) = restarts::parts_of(cause);
+                let crash = Reason::parse(text).map(|reason| (reason, text));
+                restarts.push(Restart { time, crash, unseen: count.saturating_sub(1), has_crashed: crash.is_some() });
             }
             Event::Report(crash) => reports.push((time, crash)),
         }
@@ -78,15 +104,19 @@ pub fn of_board<'a>(node: &str, events: impl Iterator<Item = (u64, Event<'a>)>) 
         // If the reply to a report is lost and the board crashes again, the same report comes with a higher count.
         let content = crash.content_bytes().to_vec();
         let before = counted.insert((crash.id(), content.clone()), crash.count()).unwrap_or(0);
+        let earlier = restarts.partition_point(|restart| restart.time <= time + RESTART_AFTER_REPORT);
         for _ in before..crash.count() {
-            let earlier = restarts.partition_point(|(at, ..)| *at <= time + RESTART_AFTER_REPORT);
-            let Some(own) = restarts[..earlier].iter().rposition(|(_, reason, _)| reason.fits(&crash)) else { break };
-            restarts.remove(own);
+            explain(&mut restarts[..earlier], &crash);
         }
-        found.add(node, time, crash.count().saturating_sub(before), content, "");
+        found.add(node, time, crash.count().saturating_sub(before).into(), content, "");
     }
-    for (time, _, reason) in restarts {
-        found.add(node, time, 1, Vec::new(), reason);
+    for Restart { time, crash, unseen, has_crashed } in restarts {
+        if let Some((_, reason)) = crash {
+            found.add(node, time, 1, Vec::new(), reason);
+        }
+        if has_crashed && unseen > 0 {
+            found.add(node, time, unseen, Vec::new(), UNSEEN);
+        }
     }
     found.0.into_values().collect()
 }
@@ -96,7 +126,7 @@ pub fn of_board<'a>(node: &str, events: impl Iterator<Item = (u64, Event<'a>)>) 
 struct Found<'a>(BTreeMap<(Vec<u8>, &'a str), BoardCrash>);
 
 impl<'a> Found<'a> {
-    fn add(&mut self, node: &str, time: u64, count: u8, report: Vec<u8>, reason: &'a str) {
+    fn add(&mut self, node: &str, time: u64, count: u64, report: Vec<u8>, reason: &'a str) {
         let crash = self.0.entry((report, reason)).or_insert_with_key(|(report, _)| BoardCrash {
             node: node.to_owned(),
             first: time,
@@ -104,7 +134,7 @@ impl<'a> Found<'a> {
             reason: reason.to_owned(),
             ..BoardCrash::default()
         });
-        crash.count += u64::from(count);
+        crash.count = crash.count.saturating_add(count);
         crash.last = time;
     }
 }
@@ -114,8 +144,13 @@ pub fn report_of(crash: &BoardCrash) -> Option<Crash> {
     Crash::parse(&crash.report.0)
 }
 
+/// Returns the exact file and line of a panic in Rust. There are none for defmt's panics, which all have the same ones.
+pub fn exact_place_of(crash: &Crash) -> Option<String> {
+    panic_of(crash).filter(|place| !place.starts_with("defmt-"))
+}
+
 /// Returns the file and line of a panic in Rust, as the compiler has given them to the firmware.
-pub fn panic_of(crash: &Crash) -> Option<String> {
+fn panic_of(crash: &Crash) -> Option<String> {
     let Cause::Panic(words) = crash.cause() else { return None };
     Panic::decode(words).map(|place| place.to_string())
 }

@@ -96,9 +96,10 @@ pub fn cause(reason: &str, count: u64) -> String {
     if count <= 1 { reason.to_owned() } else { format!("{reason}{SEVERAL}{count} restarts)") }
 }
 
-/// Returns the reason in a [`cause`].
-pub fn reason_in(cause: &str) -> &str {
-    cause.rsplit_once(SEVERAL).map_or(cause, |(reason, _)| reason)
+/// Returns the reason and the count in a [`cause`].
+pub fn parts_of(cause: &str) -> (&str, u64) {
+    let Some((reason, rest)) = cause.rsplit_once(SEVERAL) else { return (cause, 1) };
+    (reason, rest.split(' ').next().and_then(|digits| digits.parse().ok()).unwrap_or(1))
 }
 
 /// Returns the names and values in the `output` of a board's report. If that lacks the reason of the last reset, it comes from
@@ -129,7 +130,7 @@ pub fn finding(times: &[u64], reason: &str, now: u64) -> Option<Finding> {
         let apart = span(std::time::Duration::from_millis(apart));
         let text = format!(
             "{COUNT} restarts within {apart} (last reason: {reason}). `lictor history` lists all, and `lictor device \
-             logs` shows what came before"
+             crashes` and `logs` show why"
         );
         Finding::new(ProblemKind::Restarts, "", text)
     })

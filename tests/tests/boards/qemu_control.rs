@@ -208,5 +208,16 @@ fn two_bugs_on_five_boards_are_two_rows_and_a_hang_is_another_one() -> Result<()
     }
 
     boards[..2].iter().for_each(|(.., board)| board.say("hang"));
-    shows_crashes(&cluster, &elves, "shared::commands::hang  hang  …  2  …").map(drop)
+    shows_crashes(&cluster, &elves, "shared::commands::hang  hang  …  2  …")?;
+
+    // A restore loses the reports since its snapshot.
+    let complete_since = || -> Result<u64> {
+        Ok(cluster.get("/v1/health/crashes")?["CompleteSince"].as_u64().ok_or("the answer has no time")?)
+    };
+    let before = complete_since()?;
+    cluster.manage("snapshot save state.snap")?;
+    cluster.manage("snapshot restore state.snap")?;
+    wait::until("a later beginning", TIMEOUT, || {
+        wait::check(complete_since()? > before, || "it is the same".to_owned())
+    })
 }

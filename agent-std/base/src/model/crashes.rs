@@ -30,7 +30,8 @@ pub struct BoardCrash {
     pub last: u64,
     /// The bytes of an `agent_core::crash::Crash`. They are empty if the board has sent none.
     pub report: ByteString,
-    /// Without a report, the reason of the start after it, such as `panic udp.rs:212` or `watchdog`.
+    /// Without a report, the reason of the start after it, such as `panic udp.rs:212` or `watchdog`. It is `unseen` for starts
+    /// around a crash that no server has seen.
     pub reason: String,
 }
 

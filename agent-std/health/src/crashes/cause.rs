@@ -31,8 +31,12 @@ const HAS_ADDRESS: u32 = 1 << 7 | 1 << 15;
 /// Returns a few words, such as `panic` or `bus error at 0x00000004`.
 pub fn cause_of(crash: &BoardCrash) -> String {
     let Some(report) = report_of(crash) else {
-        let is_watchdog = Reason::parse(&crash.reason) == Some(Reason::Watchdog);
-        return format!("{}, no backtrace", if is_watchdog { "watchdog" } else { "panic or fault" });
+        let cause = match Reason::parse(&crash.reason) {
+            Some(Reason::Watchdog) => "watchdog",
+            Some(Reason::Panic(_)) => "panic or fault",
+            None => "possible crash",
+        };
+        return format!("{cause}, no backtrace");
     };
     match report.cause() {
         Cause::Panic(_) => "panic".to_owned(),
@@ -48,7 +52,7 @@ fn cortex_m(status: u32, address: u32) -> String {
     if status & HAS_ADDRESS == 0 { cause.to_owned() } else { format!("{cause} at {address:#010x}") }
 }
 
-/// The numbers are those of RISC-V's privileged specification, except for 14, which esp-hal uses.
+/// The numbers are those of RISC-V's privileged specification, except for 14, which esp-hal uses, and the interrupts of ESP-IDF.
 fn risc_v(cause: u32, value: u32) -> String {
     let at = |text: &str| format!("{text} at {value:#010x}");
     match cause {
@@ -61,7 +65,9 @@ fn risc_v(cause: u32, value: u32) -> String {
         6 => at("misaligned store"),
         7 => at("store access fault"),
         8 | 9 | 11 => "environment call".to_owned(),
-        14 => "stack overflow".to_owned(),
+        14 | 0x8000_001b => "stack overflow".to_owned(),
+        0x8000_0019 => "cache error".to_owned(),
+        0x8000_001a => "access to protected memory".to_owned(),
         other => format!("exception {other}"),
     }
 }

@@ -9,9 +9,11 @@ use agent_base::model::BoardCrash;
 use agent_core::crash::{Cause, Crash};
 use serde::Serialize;
 
-use super::{Reason, address, cause_of, panic_of, report_of};
+use super::{Reason, address, cause_of, exact_place_of, report_of};
 
 const UNKNOWN: &str = "unknown";
+/// Number of callers that tell panics apart. The first few are the same for all, such as `abort` and `assert`.
+const CALLERS_OF_PANIC: usize = 8;
 
 /// Where firmware has crashed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +44,7 @@ impl Place {
     /// The place that is known without the ELF file: the file and line of a panic, or else an address.
     pub fn of(crash: &BoardCrash) -> Self {
         if let Some(report) = report_of(crash) {
-            return panic_of(&report).map_or_else(|| Place::at_address(&report), Place::in_source);
+            return exact_place_of(&report).map_or_else(|| Place::at_address(&report), Place::in_source);
         }
         match Reason::parse(&crash.reason) {
             Some(Reason::Panic(place)) if !place.is_empty() => Place::in_source(place.to_owned()),
@@ -56,8 +58,10 @@ impl Place {
             // A hang is caught anywhere in its loop, but the function always has the same caller.
             Cause::Hang if report.is_scan() => vec![report.lr()],
             Cause::Hang => vec![first_caller],
-            // All panics end in the same handler.
-            Cause::Panic(_) => vec![report.pc(), report.lr(), first_caller],
+            Cause::Panic(_) => {
+                let callers = report.callers().take(CALLERS_OF_PANIC).map(|caller| caller.address);
+                [report.pc(), report.lr()].into_iter().chain(callers).collect()
+            }
             _ => vec![report.pc()],
         };
         let (start, len) = report.code().place();
@@ -93,14 +97,39 @@ pub struct Group<'a> {
 /// Returns the groups, the one with the most boards first. The latest of `crashes` must come first.
 pub fn groups<'a>(crashes: &'a [BoardCrash], place_of: impl Fn(&BoardCrash) -> Place) -> Vec<Group<'a>> {
     let mut members: BTreeMap<Key, (String, Vec<&BoardCrash>)> = BTreeMap::new();
+    // A start after a fault has only its address. A report of that fault has the place.
+    let faults: BTreeMap<String, &BoardCrash> =
+        crashes.iter().rev().filter_map(|crash| Some((reason_of_fault(&report_of(crash)?)?, crash))).collect();
     for crash in crashes {
-        let Place { text, key } = place_of(crash);
+        let Place { text, key } = place_of(faults.get(&crash.reason).unwrap_or(&crash));
         members.entry(key).or_insert((text, Vec::new())).1.push(crash);
     }
     let mut groups: Vec<_> = members.into_values().map(|(place, crashes)| group(place, &crashes)).collect();
     // One board that crashes again and again must not come before a bug of the whole fleet.
     groups.sort_by_key(|group| Reverse((group.boards.len(), group.last)));
     groups
+}
+
+fn reason_of_fault(report: &Crash) -> Option<String> {
+    let is_fault = matches!(report.cause(), Cause::CortexM { .. } | Cause::RiscV { .. });
+    is_fault.then(|| format!("panic {}", address(report.pc())))
+}
+
+/// Cuts `crashes` to `limit`, and puts the latest first. Returns whether it has dropped any.
+///
+/// Each place keeps its latest crash as long as possible, so that a frequent bug does not hide a rare one.
+pub fn keep_latest(crashes: &mut Vec<BoardCrash>, limit: usize) -> bool {
+    crashes.sort_by_key(|crash| Reverse(crash.last));
+    if crashes.len() <= limit {
+        return false;
+    }
+    let mut seen = BTreeSet::new();
+    let (mut kept, repeated): (Vec<_>, Vec<_>) = crashes.drain(..).partition(|crash| seen.insert(Place::of(crash).key));
+    kept.extend(repeated);
+    kept.truncate(limit);
+    kept.sort_by_key(|crash| Reverse(crash.last));
+    *crashes = kept;
+    true
 }
 
 fn group<'a>(place: String, crashes: &[&'a BoardCrash]) -> Group<'a> {
@@ -110,7 +139,7 @@ fn group<'a>(place: String, crashes: &[&'a BoardCrash]) -> Group<'a> {
         place,
         cause: cause_of(example),
         boards: crashes.iter().map(|crash| crash.node.as_str()).filter(|node| seen.insert(*node)).collect(),
-        count: crashes.iter().map(|crash| crash.count).sum(),
+        count: crashes.iter().fold(0, |sum, crash| sum.saturating_add(crash.count)),
         releases: crashes.iter().filter_map(|crash| report_of(crash)?.release()).collect(),
         first: crashes.iter().map(|crash| crash.first).min().unwrap_or_default(),
         last: crashes[0].last,

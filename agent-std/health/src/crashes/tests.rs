@@ -90,6 +90,45 @@ fn both_slots_have_the_same_places_and_a_hang_has_one() {
 }
 
 #[test]
+fn panics_without_a_line_of_their_own_differ_by_their_callers() {
+    for place in [[0; 5], Panic::new("/x/defmt-1.2.0/src/lib.rs", 385).encode()] {
+        let from = |caller: u32| {
+            let mut panic = crash(Cause::Panic(place), 0, 8);
+            panic.set_caller(1, SLOTS[0] + caller);
+            sent(&panic, 1, 1)
+        };
+        let boards = [("a", 601), ("b", 701), ("c", 601)].map(|(node, caller)| (node, vec![(1, from(caller))]));
+        assert_eq!(rows(&boards).len(), 2);
+    }
+}
+
+#[test]
+fn starts_that_no_server_has_seen_count_if_the_board_has_crashed_then() {
+    let crashed = vec![(1, Event::Restart("panic main.rs:7 (the last of 4 restarts)")), (2, sent(&panic(7), 1, 2))];
+    let unplugged = vec![(3, Event::Restart("power-on (the last of 9 restarts)"))];
+    let expected = [
+        r#"main.rs:7 (panic): 2 on ["a"], {17}, 2-2"#,
+        r#"unknown (possible crash, no backtrace): 2 on ["a"], {}, 1-1"#,
+    ];
+    assert_eq!(rows(&[("a", crashed), ("b", unplugged)]), expected);
+}
+
+#[test]
+fn a_fault_without_a_report_joins_the_reports_of_its_address() {
+    let boards =
+        [("a", vec![(1, sent(&crash(FAULT, 0, 16), 1, 1))]), ("b", vec![(2, Event::Restart("panic 0x10004010"))])];
+    assert_eq!(rows(&boards), [r#"0x10004010 (hard fault): 2 on ["b", "a"], {17}, 1-2"#]);
+}
+
+#[test]
+fn a_frequent_bug_does_not_push_out_a_rare_one() {
+    let hangs = (1..10_u32).map(|at| (u64::from(at), sent(&crash(Cause::Hang, 0, 2 * at), 1, 1)));
+    let mut crashes = of_board("a", [(0, sent(&panic(7), 1, 1))].into_iter().chain(hangs));
+    assert!(!keep_latest(&mut crashes, 10) && keep_latest(&mut crashes, 3));
+    assert_eq!(crashes.iter().map(|crash| crash.last).collect::<Vec<_>>(), [9, 8, 0]);
+}
+
+#[test]
 fn the_registers_of_a_fault_become_words() {
     let text =
         |cause| cause_of(&BoardCrash { report: ByteString(crash(cause, 0, 0).to_bytes().into()), ..<_>::default() });

@@ -1,11 +1,12 @@
 //! `Internal.Crashes`: the crashes of boards, from their history.
 
-use std::cmp::Reverse;
-
 use agent_base::clock::StoredTime;
 use agent_core::crash::Crash;
-use agent_health::crashes::{Event, of_board};
-use agent_store::state::history::{MAX_AGE, Record, Scope, crashes};
+use agent_health::{
+    NodeKind,
+    crashes::{Event, keep_latest, of_board},
+};
+use agent_store::state::history::{MAX_AGE, RESTORED, Record, Scope, crashes};
 
 use super::{history::Present, *};
 
@@ -48,7 +49,10 @@ pub fn select(state: &State, may: &dyn Authorizer, args: &CrashesRequest, now: S
     }
 
     let mut found = Crashes::default();
-    let mut complete_since = since.max(table.record(Scope::Cluster, "")?.complete_since);
+    // Boards keep their reports while no leader records. A restore loses those that they have sent since the backup.
+    let cluster = table.record(Scope::Cluster, "")?;
+    let restores = cluster.entries().filter(|entry| entry.what == EntryType::Unknown && entry.cause == RESTORED);
+    let mut complete_since = restores.map(|entry| entry.end).fold(since.max(cluster.complete_since), Ord::max);
     for record in records {
         let events =
             record.entries_after(since).filter_map(|entry| Some((timeline.shown(entry.start).0, event(entry)?)));
@@ -58,7 +62,8 @@ pub fn select(state: &State, may: &dyn Authorizer, args: &CrashesRequest, now: S
             continue;
         }
         // A board that was added later makes no list incomplete, but one that has lost entries does.
-        if record.complete_since > record.since && (is_selection || !own.is_empty()) {
+        let is_board = || state.node(&record.name).is_some_and(|entry| NodeKind::of(&entry.into()) == NodeKind::Board);
+        if record.complete_since > record.since && (!own.is_empty() || is_board()) {
             complete_since = complete_since.max(record.complete_since);
         }
         found.more |= keep_latest(&mut own, MAX_PER_BOARD);
@@ -74,14 +79,6 @@ fn event(entry: StoredEntry<&str>) -> Option<Event<'_>> {
         return Some(Event::Restart(entry.cause));
     }
     Crash::parse(&crashes::report_of(&entry)?).map(Event::Report)
-}
-
-/// Returns whether it has dropped any.
-fn keep_latest(crashes: &mut Vec<BoardCrash>, limit: usize) -> bool {
-    crashes.sort_by_key(|crash| Reverse(crash.last));
-    let has_more = crashes.len() > limit;
-    crashes.truncate(limit);
-    has_more
 }
 
 /// The reply only contains what the caller may read, so there is nothing to remove.

@@ -43,6 +43,8 @@ use super::{
 pub const DAY: u64 = 24 * 3600 * 1000;
 /// How long an entry is shown after its end.
 pub const MAX_AGE: Duration = Duration::from_millis(30 * DAY);
+/// The cause of the gap that ends with a restore. It is stored.
+pub const RESTORED: &str = "a backup of the earlier state was restored";
 /// The format in which stored times never go back, see [`Timeline`]. Format 1 has no number.
 pub const FORMAT: u8 = 2;
 /// Maximum number of silences.
@@ -215,7 +217,7 @@ impl HistoryTable {
     /// Returns the gap that goes on if nobody has recorded after this stored time.
     pub fn open_gap(&self, start: StoredTime) -> StoredEntry<&'static str> {
         let cause = match self.head.is_restored {
-            true => "a backup of the earlier state was restored",
+            true => RESTORED,
             false => "the cluster had no leader, or one that did not record",
         };
         StoredEntry {

@@ -58,7 +58,7 @@ fn a_report_is_stored_once_and_is_no_entry_of_the_history() {
     let found = site.crashes("", "", &AllowAll).unwrap().crashes;
     let found: Vec<_> =
         found.iter().map(|it| (it.last, it.count, &*it.reason, Crash::parse(&it.report.0).is_some())).collect();
-    assert_eq!(found, [(300_000, 1, "panic a.rs:1", false), (201_000, 1, "", true)]);
+    assert_eq!(found, [(300_000, 1, "panic a.rs:1", false), (300_000, 2, "unseen", false), (201_000, 1, "", true)]);
 }
 
 #[test]
