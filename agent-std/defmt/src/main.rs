@@ -45,9 +45,10 @@ fn run() -> Result<()> {
     let path = args.next().filter(|path| !["-h", "-help", "--help"].iter().any(|flag| path == flag)).ok_or(USAGE)?;
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.to_string_lossy());
     let elf = std::fs::read(&path).map_err(|error| failed(&error))?;
-    let table = Table::parse(&elf).map_err(|error| failed(&error))?;
+    // A backtrace needs no table of log lines, so it does not fail with that.
+    let table = Table::parse(&elf).map_err(|error| failed(&error));
     if args.len() == 0 {
-        return decode_stream(table.as_ref());
+        return decode_stream(table?.as_ref());
     }
     let no_table = || failed(&"it has no section .defmt: give the ELF file before it was stripped");
     let file = object::File::parse(&*elf).map_err(|error| failed(&error))?;
@@ -55,6 +56,7 @@ fn run() -> Result<()> {
     for item in args {
         let line = match item.to_str().and_then(|item| item.split_once('=')) {
             Some(("frame", digits)) => {
+                let table = table.as_ref().map_err(String::clone)?;
                 match table.as_ref().ok_or_else(no_table)?.decode(&from_hex(digits).ok_or(USAGE)?) {
                     Ok((frame, _)) => frame.display(false).to_string(),
                     Err(_) => MALFORMED.to_owned(),

@@ -24,7 +24,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
 /// The same for `lictor device -h`.
 pub(super) const DEVICE_GROUPS: &[(&str, &[&str])] = &[
     ("Boards", &["setup", "list", "show", "set", "replace", "rotate", "remove", "start", "stop", "restore"]),
-    ("Troubleshooting", &["logs", "restart", "identify"]),
+    ("Troubleshooting", &["crashes", "logs", "restart", "identify"]),
     ("OTA updates", &["key", "sign", "update"]),
     ("Sleeping devices", &["add"]),
     ("Advanced", &["provision", "flash", "configure", "credentials", "policy", "admit", "report"]),

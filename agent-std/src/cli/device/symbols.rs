@@ -15,7 +15,7 @@ use agent_core::log_ring::Code;
 use object::{Object as _, ObjectSection as _};
 
 use super::cable::firmware;
-use crate::cli::{cluster::folder, context::Context};
+use crate::cli::{cluster::folder, context::Context, files};
 
 /// Maximum number of files for one kind of board. An RP2040 or STM32 has two for each release.
 const MAX_FILES: usize = 64;
@@ -32,14 +32,29 @@ pub(crate) fn keep(context: &mut Context<'_>, directory: &Path, board: &str, rel
     }
 }
 
-/// Copies the `programs` of a release beside its `file`.
-pub(crate) fn write_beside(context: &mut Context<'_>, file: &str, programs: &[PathBuf]) {
+/// Copies the `programs` of a release beside its `file`. Other files of those names only give way if they belong to a release that
+/// `file` has replaced.
+pub(crate) fn write_beside(context: &mut Context<'_>, file: &str, programs: &[PathBuf], has_replaced: bool) {
     for (program, end) in programs.iter().zip(BESIDE) {
         let target = format!("{file}{end}");
-        if let Err(why) = read(program).and_then(|bytes| write(Path::new(&target), &bytes)) {
-            return context.complain(&format!("Warning: {why}. `device crashes` will need -elf for this release"));
+        match copy_beside(program, &target, has_replaced) {
+            Ok(()) => context.say(&format!("Copy {target} with it, for `device crashes`")),
+            Err(why) => context.complain(&format!("Warning: {why}. `device crashes` will need -elf for this release")),
         }
     }
+}
+
+fn copy_beside(program: &Path, target: &str, may_replace: bool) -> Result<(), String> {
+    let bytes = read(program)?;
+    if Path::new(target).symlink_metadata().is_ok() {
+        if read(Path::new(target)).is_ok_and(|old| old == bytes) {
+            return Ok(());
+        }
+        if !may_replace {
+            return Err(format!("{target} is another file, which stays as it is"));
+        }
+    }
+    files::write_public(target, &bytes)
 }
 
 /// Returns the ELF files beside the `file` of a release.
@@ -51,8 +66,8 @@ pub(crate) fn beside(file: &str) -> Vec<PathBuf> {
 /// code may have other line numbers.
 pub(crate) fn candidates(directory: Option<&Path>, code: Code, release: Option<u32>) -> Vec<PathBuf> {
     let end = format!(".{:08x}.elf", code.hash());
-    let mut kept =
-        directory.map_or_else(Vec::new, |directory| files(&folder::firmware(directory), |name| name.ends_with(&end)));
+    let mut kept = directory
+        .map_or_else(Vec::new, |directory| newest_first(&folder::firmware(directory), |name| name.ends_with(&end)));
     if let Some(release) = release {
         kept.sort_by_key(|path| !path.to_string_lossy().ends_with(&format!(".{release}{end}")));
     }
@@ -65,7 +80,16 @@ fn keep_one(folder: &Path, board: &str, release: u32, program: &Path) -> Result<
     let Some(code) = code_of(&bytes) else { return Ok(()) };
     fs::create_dir_all(folder)
         .map_err(|error| format!("cannot create {}: {}", folder.display(), io_error_text(&error)))?;
-    write(&folder.join(format!("{board}.{release}.{:08x}.elf", code.hash())), &bytes)
+    let path = folder.join(format!("{board}.{release}.{:08x}.elf", code.hash()));
+    if !has_lines(&bytes) && read(&path).is_ok_and(|kept| has_lines(&kept)) {
+        return Ok(());
+    }
+    write(&path, &bytes)
+}
+
+/// Whether an ELF file has the debug information for files and lines.
+pub(crate) fn has_lines(program: &[u8]) -> bool {
+    object::File::parse(program).is_ok_and(|elf| elf.section_by_name(".debug_line").is_some())
 }
 
 /// Returns what a board reports about this firmware. It reads whole words.
@@ -77,7 +101,7 @@ fn code_of(program: &[u8]) -> Option<Code> {
 }
 
 fn prune(folder: &Path, board: &str) {
-    let own = files(folder, |name| name.starts_with(&format!("{board}.")) && name.ends_with(".elf"));
+    let own = newest_first(folder, |name| name.starts_with(&format!("{board}.")) && name.ends_with(".elf"));
     for path in own.iter().skip(MAX_FILES) {
         // The next release tries again.
         let _ = fs::remove_file(path);
@@ -85,7 +109,7 @@ fn prune(folder: &Path, board: &str) {
 }
 
 /// Returns the files whose names are wanted, the newest first.
-fn files(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
+fn newest_first(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut paths: Vec<_> =
         entries.filter(|entry| is_wanted(&entry.file_name().to_string_lossy())).map(|entry| entry.path()).collect();
@@ -123,6 +147,19 @@ mod tests {
         let found = |release| candidates(Some(directory.path()), code, release);
         assert_eq!(found(Some(7)), [7, 18, 17].map(|release| folder.join(name(release))));
         assert_eq!(found(None), [18, 17, 7].map(|release| folder.join(name(release))));
+    }
+
+    #[test]
+    fn a_file_of_the_user_beside_a_new_release_stays() {
+        let folder = tempfile::tempdir().unwrap();
+        let (program, target) = (folder.path().join("program"), folder.path().join("door.elf"));
+        let copy = |may_replace| copy_beside(&program, target.to_str().unwrap(), may_replace);
+        fs::write(&program, "new").unwrap();
+        fs::write(&target, "old").unwrap();
+        assert!(copy(false).unwrap_err().contains("is another file"));
+        assert_eq!(fs::read(&target).unwrap(), b"old");
+        assert_eq!([copy(true), copy(false)], [Ok(()), Ok(())]);
+        assert_eq!(fs::read(&target).unwrap(), b"new");
     }
 
     #[test]

@@ -180,6 +180,8 @@ impl Backup {
                 server.config_dir().display()
             )),
         }
+        context
+            .say("- the ELF files of releases: `device crashes` and `device logs` need -elf for the present firmware");
         context.say(
             "- other programs, and your files in other directories, such as scripts of checks and separate signing keys",
         );

@@ -7,7 +7,7 @@ use std::{
 
 use agent_base::{model::BoardCrash, text::one_line};
 use agent_core::crash::{Cause, Crash, MAX_CALLERS};
-use agent_health::crashes::{Place, panic_of, report_of};
+use agent_health::crashes::{Place, exact_place_of, report_of};
 use serde::{Deserialize, Serialize};
 
 use super::defmt::{Elf, Item};
@@ -17,7 +17,8 @@ use crate::cli::device::{cable::firmware, symbols};
 const RUNTIME_FILES: [&str; 6] =
     ["/library/core/", "/library/alloc/", "/library/compiler-builtins/", "/defmt-", "/newlib/", "/libgcc/"];
 /// The functions through which firmware in C ends on purpose.
-const ABORTS: [&str; 9] = [
+const ABORTS: [&str; 10] = [
+    "__breakpoint",
     "panic",
     "panic_abort",
     "abort",
@@ -77,7 +78,7 @@ pub struct Backtraces {
     /// The paths of the files that were used.
     pub used: BTreeSet<String>,
     /// Why a file that was found could not be used.
-    pub errors: BTreeSet<String>,
+    errors: BTreeSet<String>,
 }
 
 impl Backtraces {
@@ -105,6 +106,9 @@ impl Backtraces {
 
     async fn add(&mut self, elf: &Elf, reports: &BTreeMap<&[u8], Crash>) {
         self.used.insert(elf.path.clone());
+        if !elf.has_lines() {
+            self.errors.insert(format!("{} has no debug information, so it gives no files and lines", elf.path));
+        }
         let lines = match elf.decode(&Vec::from_iter(reports.values().map(Item::Backtrace))).await {
             Ok(lines) => lines,
             Err(error) => {
@@ -126,6 +130,24 @@ impl Backtraces {
         self.frames.get(&crash.report.0).map(Vec::as_slice)
     }
 
+    /// Returns the first of `crashes` that has a report, but no backtrace.
+    pub fn first_undecoded<'a>(&self, crashes: &'a [BoardCrash]) -> Option<&'a BoardCrash> {
+        crashes.iter().find(|crash| self.frames(crash).is_none() && report_of(crash).is_some())
+    }
+
+    /// Returns the lines that say why some of `crashes` lack their functions, files or lines.
+    pub fn warnings(&self, crashes: &[BoardCrash]) -> Vec<String> {
+        let mut warnings: Vec<_> = self.errors.iter().map(|error| format!("Warning: {error}")).collect();
+        if let Some(crash) = self.first_undecoded(crashes).filter(|_| warnings.is_empty()) {
+            warnings.push(format!(
+                "Warning: no ELF file was found for firmware that has crashed, as on {}. For its functions and lines, give it \
+                 to `device crashes` with -elf=FILE",
+                one_line(&crash.node)
+            ));
+        }
+        warnings
+    }
+
     /// Returns where a crash has happened.
     pub fn place(&self, crash: &BoardCrash) -> Place {
         let decoded = report_of(crash).zip(self.frames(crash)).and_then(|(report, frames)| place_in(&report, frames));
@@ -135,7 +157,7 @@ impl Backtraces {
     /// Returns the lines of a crash's backtrace. Without its ELF file, they only have addresses.
     pub fn lines(&self, crash: &BoardCrash) -> Vec<String> {
         let Some(report) = report_of(crash) else {
-            return vec![format!("  The board has sent no backtrace, only the reason: {}", one_line(&crash.reason))];
+            return vec![format!("  There is no backtrace, only the reason of the start: {}", one_line(&crash.reason))];
         };
         let Some(frames) = self.frames(crash) else {
             let callers = report.callers().map(|caller| format!(" {:#010x}", caller.address));
@@ -181,8 +203,7 @@ fn without_panic_handler(mut frames: Vec<Frame>) -> Vec<Frame> {
 
 /// Returns the place of a crash in the source. `None`: the frames do not say more than the report.
 fn place_in(report: &Crash, frames: &[Frame]) -> Option<String> {
-    // The compiler's own place is exact, but it is the same for all of defmt's panics.
-    if panic_of(report).is_some_and(|place| !place.starts_with("defmt-")) {
+    if exact_place_of(report).is_some() {
         return None;
     }
     let known = frames.iter().filter(|frame| !frame.function.is_empty() && !frame.is_runtime());

@@ -1,11 +1,6 @@
 //! `device crashes`: groups the crashes of all boards by their place, and prints the backtraces of one board.
 
-use agent_base::{
-    feature::Feature,
-    model::{BoardCrash, Crashes},
-    text::one_line,
-    time::unix_millis,
-};
+use agent_base::{feature::Feature, model::Crashes, text::one_line, time::unix_millis};
 use agent_health::crashes::{Group, groups, report_of};
 use clap::ArgMatches;
 use serde_json::json;
@@ -66,14 +61,22 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let node = names.first().map_or("", String::as_str);
     let found = read(&client, &[("node", node), ("site", &site), ("since", &format!("{within}ms"))])?;
     let backtraces = client.run(async |_| Backtraces::decode(&found.crashes, &given, directory.as_deref()).await);
-    check_given(context, &given, &backtraces, &found.crashes)?;
+    // In the list of all boards, the file may be for one that has not crashed.
+    let needs_file = match node {
+        "" => backtraces.first_undecoded(&found.crashes).is_some(),
+        _ => found.crashes.iter().any(|crash| report_of(crash).is_some()),
+    };
+    check_given(context, &given, &backtraces, needs_file)?;
     let groups = groups(&found.crashes, |crash| backtraces.place(crash));
     if wants_json {
         flags::print_json(context, &as_json(&found, &groups, &backtraces))?;
     } else {
         context.say(&text(&found, &groups, (!node.is_empty()).then_some(&backtraces), since));
     }
-    warnings(&found, &backtraces).iter().for_each(|warning| context.complain(warning));
+    backtraces.warnings(&found.crashes).iter().for_each(|warning| context.complain(warning));
+    if found.hidden {
+        context.complain(HIDDEN);
+    }
     Ok(())
 }
 
@@ -89,14 +92,14 @@ fn read(client: &Client, query: &[(&str, &str)]) -> Result<Crashes, String> {
 }
 
 /// Refuses ELF files of which none belongs to a report. A board with two slots has one for each, so others are only a warning.
-fn check_given(context: &mut Context<'_>, given: &[Elf], backtraces: &Backtraces, crashes: &[BoardCrash]) -> Outcome {
+fn check_given(context: &mut Context<'_>, given: &[Elf], backtraces: &Backtraces, needs_file: bool) -> Outcome {
     let unused: Vec<&str> =
         given.iter().map(|elf| &*elf.path).filter(|path| !backtraces.used.contains(*path)).collect();
     if unused.is_empty() {
         return Ok(());
     }
     let paths = unused.join(" or ");
-    if unused.len() == given.len() && crashes.iter().any(|crash| report_of(crash).is_some()) {
+    if unused.len() == given.len() && needs_file {
         return Err(format!(
             "The firmware that has crashed does not match {paths}: give the ELF file of exactly that build. A board with two \
              slots has one for each"
@@ -117,7 +120,7 @@ fn text(found: &Crashes, groups: &[Group<'_>], backtraces: Option<&Backtraces>, 
         None => vec![table(groups)],
     };
     if found.more {
-        parts.push("There are more crashes: name a board, or shorten -since.".to_owned());
+        parts.push("Some older crashes are left out, so the counts are too low.".to_owned());
     } else if found.complete_since > since {
         parts.push(format!("The list is complete since {complete}."));
     }
@@ -176,18 +179,4 @@ fn as_json(found: &Crashes, groups: &[Group<'_>], backtraces: &Backtraces) -> se
     };
     let groups: Vec<_> = groups.iter().map(with_frames).collect();
     json!({"CompleteSince": found.complete_since, "More": found.more, "Hidden": found.hidden, "Groups": groups})
-}
-
-fn warnings(found: &Crashes, backtraces: &Backtraces) -> Vec<String> {
-    let mut warnings: Vec<_> = backtraces.errors.iter().map(|error| format!("Warning: {error}")).collect();
-    let mut undecoded = found.crashes.iter().filter(|crash| backtraces.frames(crash).is_none());
-    if let Some(crash) = undecoded.find(|crash| report_of(crash).is_some()).filter(|_| warnings.is_empty()) {
-        warnings.push(format!(
-            "Warning: no ELF file was found for firmware that has crashed, as on {}. For its functions and lines, give it with \
-             -elf=FILE",
-            one_line(&crash.node)
-        ));
-    }
-    warnings.extend(found.hidden.then(|| HIDDEN.to_owned()));
-    warnings
 }

@@ -47,6 +47,11 @@ impl Elf {
         paths.iter().filter_map(|path| Elf::read(path.display().to_string()).ok()).find(|elf| elf.has(code))
     }
 
+    /// Whether it has the debug information for files and lines.
+    pub fn has_lines(&self) -> bool {
+        crate::cli::device::symbols::has_lines(&self.bytes)
+    }
+
     /// Whether this is the firmware that `code` identifies.
     pub fn has(&self, code: Code) -> bool {
         let (Ok(elf), (address, len)) = (object::File::parse(&*self.bytes), code.place()) else { return false };

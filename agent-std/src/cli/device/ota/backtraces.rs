@@ -50,7 +50,7 @@ impl Failed<'_> {
             )));
             lines.extend(backtraces.lines(group.example));
         }
-        lines.extend(backtraces.errors.iter().map(|error| format!("Warning: {error}")));
+        lines.extend(backtraces.warnings(&crashes));
         lines
     }
 
