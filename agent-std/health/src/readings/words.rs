@@ -5,9 +5,10 @@ pub(super) const UNNAMED: &str = "value";
 
 /// Units that may follow a number without a space. `k`, `M`, `s`, `m`, `h` and `d` are missing, because firmware chooses
 /// those by the size of the value: after `uptime=40m` comes `uptime=1h`.
-const UNITS: [&str; 32] = [
-    "%", "°", "°C", "°F", "C", "F", "V", "mV", "A", "mA", "W", "kW", "Wh", "kWh", "Hz", "dB", "dBm", "Pa", "hPa",
-    "kPa", "bar", "mbar", "lx", "ppm", "ppb", "rpm", "mm", "cm", "g", "kg", "B", "ms",
+const UNITS: [&str; 37] = [
+    "%", "%RH", "µg/m³", "m/s", "km/h", "l/min", "°", "°C", "°F", "C", "F", "V", "mV", "A", "mA", "W", "kW", "Wh",
+    "kWh", "Hz", "dB", "dBm", "Pa", "hPa", "kPa", "bar", "mbar", "lx", "ppm", "ppb", "rpm", "mm", "cm", "g", "kg", "B",
+    "ms",
 ];
 /// Maximum length in bytes of another unit, as in `12 µg/m³`.
 const MAX_UNIT: usize = 12;
