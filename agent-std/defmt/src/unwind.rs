@@ -188,14 +188,17 @@ impl<'a, S: UnwindSection<Bytes<'a>>> Table<'a, S> {
         let entry = self.entries[..behind].last().filter(|entry| entry.contains(address))?;
         let mut context = UnwindContext::new();
         let mut rows = entry.rows(&self.section, &self.bases, &mut context).ok()?;
-        let row = std::iter::from_fn(|| rows.next_row().ok()?.cloned()).find(|row| row.contains(address))?;
+        let rows: Vec<_> = std::iter::from_fn(|| rows.next_row().ok()?.cloned()).collect();
+        let index = rows.iter().position(|row| row.contains(address))?;
+        let row = &rows[index];
         let size_by = |rule: &CfaRule<usize>| match *rule {
             CfaRule::RegisterAndOffset { register, offset } if register == stack_pointer => Some(offset),
             _ => None,
         };
         let size = size_by(row.cfa()).and_then(|offset| u16::try_from(offset).ok());
-        let next = rows.next_row().ok().flatten();
-        let is_in_prologue = size.is_some() && next.is_some_and(|next| size_by(next.cfa()).is_none());
+        // Later rows may use the stack pointer again, on the way to an epilogue.
+        let first_with_frame_pointer = rows.iter().position(|row| size_by(row.cfa()).is_none());
+        let is_in_prologue = first_with_frame_pointer == Some(index + 1);
         let return_below_end = match row.register(entry.cie().return_address_register()) {
             Some(RegisterRule::Offset(offset)) => Some(u16::try_from(-offset).ok().filter(|below| *below > 0)?.into()),
             None | Some(RegisterRule::SameValue) => None,
