@@ -6,7 +6,7 @@ use std::{
     sync::LazyLock,
 };
 
-use agent_tests::{cluster::Status, pico::Pico, releases::set_fault, xtask};
+use agent_tests::{cluster::Status, pages::has_lines, pico::Pico, releases::set_fault, xtask};
 
 use super::*;
 
@@ -190,7 +190,11 @@ fn own_receivers_and_watches_leave_updates_alone_and_a_failed_release_says_why()
     site.is_healthy()?;
 
     let panic = format!("it has panicked on trial at {}. It has release 1 again", BUILT.panic);
-    is_refused(update(&site, 2, Fault::Panics), &panic)?;
+    let error = update(&site, 2, Fault::Panics).err().ok_or("the release was kept")?.to_string();
+    has(&error, &panic)?;
+    let backtrace = format!("… firmware::…fail…\nat …{}\n… embassy_executor::raw::…", BUILT.panic);
+    has_lines(&error, &format!("Release 2 has crashed on {BOARD} in {}: panic\n{backtrace}", BUILT.panic))?;
+    site.shows_crashes(&[BOARD], &backtrace)?;
     wait::until("the panic in the list", TIMEOUT, || has(&device(&site, "list")?, &BUILT.panic))?;
     site.is_healthy()?;
     let check = r#"worse than before: critical (output: "2.9 V"). It has release 1 again"#;
