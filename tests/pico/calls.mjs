@@ -1,16 +1,22 @@
 // Follows the calls and returns of the processor, and so knows its true call stack.
 
-/** Stands for the entry of an exception's handler. */
-const HANDLER = { returnAddress: undefined, sp: 0 };
+/** @typedef {{returnAddress: number, sp: number}} Call */
+
+/** Stands for the entry of an exception's handler. No instruction has this address. @type {Call} */
+const HANDLER = { returnAddress: -1, sp: 0 };
 
 export class CallStack {
-  /** The calls that have not returned, each with the stack pointer of its caller. The innermost one is the last. */
+  /** The calls that have not returned, each with the stack pointer of its caller. The innermost one is the last. @type {Call[]} */
   #calls = [];
 
-  /** Begins to follow `core`, which has not started yet. `symbols` are those of its firmware. */
+  /**
+   * Begins to follow `core`, which has not started yet.
+   * @param {import('./types').Core} core
+   * @param {import('./types').Symbols} symbols
+   */
   constructor(core, symbols) {
     this.core = core;
-    this.reset = symbols.get('Reset') & ~1;
+    this.reset = Number(symbols.get('Reset')) & ~1;
     /** Whether the boot loader has started the firmware. */
     this.hasStarted = false;
 
@@ -48,7 +54,11 @@ export class CallStack {
     return own.map((call) => call.returnAddress).reverse();
   }
 
-  /** Runs `work`, and then forgets the calls that it has made. */
+  /**
+   * Runs `work`, and then forgets the calls that it has made.
+   * @template T
+   * @param {() => T} work
+   */
   excluding(work) {
     const calls = [...this.#calls];
     const result = work();

@@ -1,6 +1,7 @@
 // Lets the firmware take hard faults at random instructions, and undoes each as soon as the firmware has written its report.
 import { CallStack } from './calls.mjs';
-import { WATCHDOG } from './chip.mjs';
+
+/** @typedef {import('./types').Chip} Chip */
 
 /** The number of the exception. */
 const HARD_FAULT = 3;
@@ -15,10 +16,14 @@ export class Sampler {
   #isInFault = false;
 
   /**
-   * Samples a `chip` that has not started yet. `random` returns a number from 0 to 1. `onSample` is called with the bytes of the
-   * report, the address of the fault, and the true return addresses.
+   * @param {object} parts
+   * @param {Chip} parts.chip It has not started yet.
+   * @param {Uint32Array} parts.scratch The scratch registers of its watchdog.
+   * @param {import('./types').Symbols} parts.symbols
+   * @param {() => number} parts.random It returns a number from 0 to 1.
+   * @param {(report: Uint8Array, address: number, trueCallers: number[]) => void} parts.onSample
    */
-  constructor({ chip, symbols, random, onSample }) {
+  constructor({ chip, scratch, symbols, random, onSample }) {
     const { core } = chip;
     const stack = new CallStack(core, symbols);
     const execute = core.executeInstruction.bind(core);
@@ -26,38 +31,48 @@ export class Sampler {
       const cycles = execute();
       stack.update();
       if (stack.hasStarted && random() * this.gap < 1) {
-        const report = stack.excluding(() => this.#reportOfFault(chip, execute));
+        const report = stack.excluding(() => this.#reportOfFault(chip, scratch, execute));
         onSample(report, core.PC & ~1, stack.callers);
       }
       return cycles;
     };
 
     // The checksum of the code would take millions of instructions. So the handler reads that the code ends where it begins.
-    const [start, end] = [symbols.get('__stext'), symbols.get('__etext')];
+    const [start, end] = [Number(symbols.get('__stext')), Number(symbols.get('__etext'))];
     core.readUint32 = (address) => {
       const word = chip.readUint32(address);
       return this.#isInFault && word === end ? start : word;
     };
   }
 
-  /** Runs the handler of hard faults, and returns its report, or zeros. No time passes, and the chip is as before. */
-  #reportOfFault(chip, execute) {
-    const restore = save(chip);
-    const report = Buffer.from(chip.sram.buffer, 0, REPORT_BYTES).fill(0);
+  /**
+   * Runs the handler of hard faults, and returns its report, or zeros. No time passes, and the chip is as before.
+   * @param {Chip} chip
+   * @param {Uint32Array} scratch
+   * @param {() => number} execute
+   */
+  #reportOfFault(chip, scratch, execute) {
+    const restore = save(chip, scratch);
+    const report = chip.sram.subarray(0, REPORT_BYTES).fill(0);
+    const firstWord = new Uint32Array(report.buffer, 0, 1);
     this.#isInFault = true;
     chip.core.exceptionEntry(HARD_FAULT);
-    for (let step = 0; step < MAX_STEPS && report.readUInt32LE(0) === 0; step++) execute();
+    for (let step = 0; step < MAX_STEPS && firstWord[0] === 0; step++) execute();
     this.#isInFault = false;
-    const copy = Buffer.from(report);
+    const copy = report.slice();
     restore();
     return copy;
   }
 }
 
-/** Returns a function that undoes what the handler changes. */
-function save({ core, sram, peripherals }) {
+/**
+ * Returns a function that undoes what the handler changes.
+ * @param {Chip} chip
+ * @param {Uint32Array} scratch
+ */
+function save({ core, sram }, scratch) {
   const fields = { ...core };
-  const arrays = [core.registers, sram, peripherals[WATCHDOG].scratchData];
+  const arrays = [core.registers, sram, scratch];
   const copies = arrays.map((array) => array.slice());
   return () => {
     Object.assign(core, fields);

@@ -5,7 +5,11 @@ const [CSR, RVR, CVR] = [0x10, 0x14, 0x18];
 const [ENABLE, TICKINT, CLKSOURCE] = [1, 2, 4];
 const RELOAD_BITS = 0xffffff;
 
-/** Returns how `chip` reads and writes each register. Enabling the timer begins a whole period, and the counter reads as 0. */
+/**
+ * Returns how `chip` reads and writes each register. Enabling the timer begins a whole period, and the counter reads as 0.
+ * @param {import('./types').Chip} chip
+ * @returns {[number, {read: () => number, write: (value: number) => void}][]}
+ */
 export function sysTickRegisters(chip) {
   let [control, reload] = [0, 0];
   const alarm = chip.clock.createAlarm(() => {
@@ -21,6 +25,7 @@ export function sysTickRegisters(chip) {
     alarm.cancel();
     if (control & ENABLE && reload) alarm.schedule((reload + 1) * tick);
   }
+  /** @param {number} value */
   function setControl(value) {
     const hasChanged = (control ^ value) & (ENABLE | CLKSOURCE);
     control = value & (ENABLE | TICKINT | CLKSOURCE);

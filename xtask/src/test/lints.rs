@@ -126,7 +126,11 @@ pub(super) fn install(tool: &str) -> Result<()> {
     quietly(&format!("cargo-{tool}, once"), &mut install)
 }
 
-/// Checks the types in the comments of the web UI's scripts, if npm is installed, which downloads the type checker.
+/// The modules of the Pico's emulator that have types.
+const TYPED_EMULATOR: [&str; 3] = ["random.mjs", "samples.mjs", "systick.mjs"];
+
+/// Checks the types in the comments of the web UI's scripts and of [`TYPED_EMULATOR`], if npm is installed, which downloads the
+/// type checker.
 fn types() -> Result<()> {
     if shell::find("npm").is_none() {
         skipped::impossible("the types of the web UI", "npm is not installed");
@@ -139,6 +143,7 @@ fn types() -> Result<()> {
     check.arg(folder.join("typescript/bin/tsc")).args(["--noEmit", "--allowJs", "--checkJs", "--strict"]);
     check.args(["--target", "es2023", "--module", "es2022", "--moduleResolution", "bundler"]);
     check.args(["--lib", "es2023,dom,dom.iterable"]).arg(shell::root().join("agent-std/api/ui/main.js"));
+    check.args(TYPED_EMULATOR.map(|name| shell::root().join("tests/pico").join(name)));
     quietly("types of the web UI", &mut check)
 }
 

@@ -54,5 +54,5 @@ export default function boards(view) {
     if (!(Date.now() - view.local.lastCrashes?.at < CRASHES_INTERVAL / 2)) view.local.lastCrashes = { at: Date.now(), read: crashes(view) };
     return view.local.lastCrashes.read;
   };
-  return { ...list, more, early: true, every: CRASHES_INTERVAL, draw: (/** @type {any} */ data, /** @type {any} */ drawCrashes) => [list.draw(data), drawCrashes?.()] };
+  return { ...list, more, early: true, every: CRASHES_INTERVAL, draw: (/** @type {any} */ data, /** @type {any} */ drawCrashes) => [list.draw(data, undefined, view), drawCrashes?.()] };
 }
