@@ -20,6 +20,8 @@ use crate::restarts;
 
 /// The reason for starts around a crash that no server has seen. The board had no room for their reports.
 const UNSEEN: &str = "unseen";
+/// Maximum number of those that one entry counts for, as for a report. A board could claim any number.
+const MAX_UNSEEN: u64 = u8::MAX as u64;
 /// A restart is recorded at most this long after its report, in milliseconds.
 const RESTART_AFTER_REPORT: u64 = 60_000;
 
@@ -49,16 +51,6 @@ impl<'a> Reason<'a> {
             _ => None,
         }
     }
-
-    /// Whether the start after this crash can have this reason.
-    fn fits(self, crash: &Crash) -> bool {
-        match self {
-            Reason::Watchdog => crash.cause() == Cause::Hang,
-            Reason::Panic(place) if place.contains(".rs:") => panic_of(crash).is_some_and(|own| own == place),
-            Reason::Panic(place) if place.starts_with("0x") => place == address(crash.pc()),
-            Reason::Panic(_) => true,
-        }
-    }
 }
 
 /// An entry for a restart, with the starts that no report has explained yet.
@@ -72,16 +64,39 @@ struct Restart<'a> {
     has_crashed: bool,
 }
 
-/// Takes the start after `crash` out of `restarts`, which are those that it can have caused.
-fn explain(restarts: &mut [Restart<'_>], crash: &Crash) {
-    let fits = |restart: &Restart<'_>| restart.crash.is_some_and(|(reason, _)| reason.fits(crash));
-    let Some(restart) = restarts.iter_mut().rfind(|restart| fits(restart) || restart.unseen > 0) else { return };
-    if fits(restart) {
-        restart.crash = None;
-    } else {
-        restart.unseen -= 1;
-        restart.has_crashed = true;
+/// Takes the starts after `count` such crashes out of `restarts`. Their report has arrived at `time`.
+///
+/// It makes one pass, because a board chooses the count.
+fn explain(restarts: &mut [Restart<'_>], time: u64, crash: &Crash, mut count: u64) {
+    let (panic, address) = (panic_of(crash), address(crash.pc()));
+    let fits = |reason: Reason<'_>| match reason {
+        Reason::Watchdog => crash.cause() == Cause::Hang,
+        Reason::Panic(place) if place.starts_with("0x") => place == address,
+        Reason::Panic(place) => panic.as_deref() == Some(place) || !place.contains(".rs:"),
+    };
+    let end = restarts.partition_point(|restart| restart.time <= time + RESTART_AFTER_REPORT);
+    // A board sends its report as soon as it reaches a server, so the unseen starts of older entries are no such crashes.
+    let recent = restarts.partition_point(|restart| restart.time <= time).saturating_sub(1);
+    for (index, restart) in restarts[..end].iter_mut().enumerate().rev() {
+        if count == 0 {
+            return;
+        }
+        if restart.crash.take_if(|(reason, _)| fits(*reason)).is_some() {
+            count -= 1;
+        }
+        let unseen = if index >= recent { count.min(restart.unseen) } else { 0 };
+        restart.has_crashed |= unseen > 0;
+        restart.unseen -= unseen;
+        count -= unseen;
     }
+}
+
+/// Whether [`of_board`] would find a crash.
+pub fn has_any<'a>(mut events: impl Iterator<Item = Event<'a>>) -> bool {
+    events.any(|event| match event {
+        Event::Restart(cause) => Reason::parse(restarts::parts_of(cause).0).is_some(),
+        Event::Report(_) => true,
+    })
 }
 
 /// Returns the crashes in the history of `node`. `events` are in the order of their times, which are Unix milliseconds.
@@ -92,7 +107,8 @@ pub fn of_board<'a>(node: &str, events: impl Iterator<Item = (u64, Event<'a>)>) 
             Event::Restart(cause) => {
                 let (text, count) = restarts::parts_of(cause);
                 let crash = Reason::parse(text).map(|reason| (reason, text));
-                restarts.push(Restart { time, crash, unseen: count.saturating_sub(1), has_crashed: crash.is_some() });
+                let unseen = count.saturating_sub(1).min(MAX_UNSEEN);
+                restarts.push(Restart { time, crash, unseen, has_crashed: crash.is_some() });
             }
             Event::Report(crash) => reports.push((time, crash)),
         }
@@ -104,11 +120,9 @@ pub fn of_board<'a>(node: &str, events: impl Iterator<Item = (u64, Event<'a>)>) 
         // If the reply to a report is lost and the board crashes again, the same report comes with a higher count.
         let content = crash.content_bytes().to_vec();
         let before = counted.insert((crash.id(), content.clone()), crash.count()).unwrap_or(0);
-        let earlier = restarts.partition_point(|restart| restart.time <= time + RESTART_AFTER_REPORT);
-        for _ in before..crash.count() {
-            explain(&mut restarts[..earlier], &crash);
-        }
-        found.add(node, time, crash.count().saturating_sub(before).into(), content, "");
+        let count = crash.count().saturating_sub(before).into();
+        explain(&mut restarts, time, &crash, count);
+        found.add(node, time, count, content, "");
     }
     for Restart { time, crash, unseen, has_crashed } in restarts {
         if let Some((_, reason)) = crash {
@@ -134,7 +148,7 @@ impl<'a> Found<'a> {
             reason: reason.to_owned(),
             ..BoardCrash::default()
         });
-        crash.count = crash.count.saturating_add(count);
+        crash.count += count;
         crash.last = time;
     }
 }

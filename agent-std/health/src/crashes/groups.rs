@@ -97,11 +97,11 @@ pub struct Group<'a> {
 /// Returns the groups, the one with the most boards first. The latest of `crashes` must come first.
 pub fn groups<'a>(crashes: &'a [BoardCrash], place_of: impl Fn(&BoardCrash) -> Place) -> Vec<Group<'a>> {
     let mut members: BTreeMap<Key, (String, Vec<&BoardCrash>)> = BTreeMap::new();
-    // A start after a fault has only its address. A report of that fault has the place.
-    let faults: BTreeMap<String, &BoardCrash> =
-        crashes.iter().rev().filter_map(|crash| Some((reason_of_fault(&report_of(crash)?)?, crash))).collect();
+    // A start after a fault has only its address. The board's report of the same fault has the place.
+    let fault = |crash: &'a BoardCrash| Some(((&crash.node, reason_of_fault(&report_of(crash)?)?), crash));
+    let faults: BTreeMap<_, _> = crashes.iter().rev().filter_map(fault).collect();
     for crash in crashes {
-        let Place { text, key } = place_of(faults.get(&crash.reason).unwrap_or(&crash));
+        let Place { text, key } = place_of(faults.get(&(&crash.node, crash.reason.clone())).unwrap_or(&crash));
         members.entry(key).or_insert((text, Vec::new())).1.push(crash);
     }
     let mut groups: Vec<_> = members.into_values().map(|(place, crashes)| group(place, &crashes)).collect();
@@ -139,7 +139,7 @@ fn group<'a>(place: String, crashes: &[&'a BoardCrash]) -> Group<'a> {
         place,
         cause: cause_of(example),
         boards: crashes.iter().map(|crash| crash.node.as_str()).filter(|node| seen.insert(*node)).collect(),
-        count: crashes.iter().fold(0, |sum, crash| sum.saturating_add(crash.count)),
+        count: crashes.iter().map(|crash| crash.count).sum(),
         releases: crashes.iter().filter_map(|crash| report_of(crash)?.release()).collect(),
         first: crashes.iter().map(|crash| crash.first).min().unwrap_or_default(),
         last: crashes[0].last,

@@ -114,10 +114,23 @@ fn starts_that_no_server_has_seen_count_if_the_board_has_crashed_then() {
 }
 
 #[test]
-fn a_fault_without_a_report_joins_the_reports_of_its_address() {
-    let boards =
-        [("a", vec![(1, sent(&crash(FAULT, 0, 16), 1, 1))]), ("b", vec![(2, Event::Restart("panic 0x10004010"))])];
-    assert_eq!(rows(&boards), [r#"0x10004010 (hard fault): 2 on ["b", "a"], {17}, 1-2"#]);
+fn a_report_does_not_make_crashes_of_older_starts_and_a_claimed_count_has_a_limit() {
+    let unplugged = (1, Event::Restart("power-on (the last of 5 restarts)"));
+    let honest = vec![unplugged, (500, Event::Restart("software")), (501, sent(&panic(7), 1, 1))];
+    let hostile = vec![(2, Event::Restart("watchdog (the last of 18446744073709551615 restarts)"))];
+    assert_eq!(rows(&[("a", honest)]), [r#"main.rs:7 (panic): 1 on ["a"], {17}, 501-501"#]);
+    assert!(rows(&[("b", hostile)]).iter().any(|row| row.contains("(possible crash, no backtrace): 255 ")));
+}
+
+#[test]
+fn a_fault_without_a_report_joins_the_same_fault_of_its_board() {
+    let restart = |second| (second, Event::Restart("panic 0x10004010"));
+    let boards = [("a", vec![(1, sent(&crash(FAULT, 0, 16), 1, 1)), restart(200)]), ("b", vec![restart(2)])];
+    let expected = [
+        r#"0x10004010 (hard fault): 2 on ["a"], {17}, 1-200"#,
+        r#"0x10004010 (panic or fault, no backtrace): 1 on ["b"], {}, 2-2"#,
+    ];
+    assert_eq!(rows(&boards), expected);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use agent_base::clock::StoredTime;
 use agent_core::crash::Crash;
 use agent_health::{
     NodeKind,
-    crashes::{Event, keep_latest, of_board},
+    crashes::{Event, has_any, keep_latest, of_board},
 };
 use agent_store::state::history::{MAX_AGE, RESTORED, Record, Scope, crashes};
 
@@ -56,11 +56,11 @@ pub fn select(state: &State, may: &dyn Authorizer, args: &CrashesRequest, now: S
     for record in records {
         let events =
             record.entries_after(since).filter_map(|entry| Some((timeline.shown(entry.start).0, event(entry)?)));
-        let mut own = of_board(&record.name, events);
         if !is_readable(record) {
-            found.hidden |= !own.is_empty();
+            found.hidden = found.hidden || has_any(events.map(|(_, event)| event));
             continue;
         }
+        let mut own = of_board(&record.name, events);
         // A board that was added later makes no list incomplete, but one that has lost entries does.
         let is_board = || state.node(&record.name).is_some_and(|entry| NodeKind::of(&entry.into()) == NodeKind::Board);
         if record.complete_since > record.since && (!own.is_empty() || is_board()) {
