@@ -19,8 +19,8 @@ use crate::cli::{cluster::folder, context::Context, files};
 
 /// Maximum number of files for one kind of board. An RP2040 or STM32 has two for each release.
 const MAX_FILES: usize = 64;
-/// The ends of the names beside a release, for each slot.
-const BESIDE: [&str; 2] = [".elf", ".second.elf"];
+/// The ends of the names beside a release, for each slot. Such files are replaced, so no user's file may have these names.
+const BESIDE: [&str; 2] = [".lictor-1.elf", ".lictor-2.elf"];
 
 /// Copies the `programs` of a release into the cluster `directory`. A failure is only a warning, because the release works without
 /// them.
@@ -32,29 +32,15 @@ pub(crate) fn keep(context: &mut Context<'_>, directory: &Path, board: &str, rel
     }
 }
 
-/// Copies the `programs` of a release beside its `file`. Other files of those names only give way if they belong to a release that
-/// `file` has replaced.
-pub(crate) fn write_beside(context: &mut Context<'_>, file: &str, programs: &[PathBuf], has_replaced: bool) {
+/// Copies the `programs` of a release beside its `file`.
+pub(crate) fn write_beside(context: &mut Context<'_>, file: &str, programs: &[PathBuf]) {
     for (program, end) in programs.iter().zip(BESIDE) {
         let target = format!("{file}{end}");
-        match copy_beside(program, &target, has_replaced) {
+        match read(program).and_then(|bytes| files::write_public(&target, &bytes)) {
             Ok(()) => context.say(&format!("Copy {target} with it, for `device crashes`")),
             Err(why) => context.complain(&format!("Warning: {why}. `device crashes` will need -elf for this release")),
         }
     }
-}
-
-fn copy_beside(program: &Path, target: &str, may_replace: bool) -> Result<(), String> {
-    let bytes = read(program)?;
-    if Path::new(target).symlink_metadata().is_ok() {
-        if read(Path::new(target)).is_ok_and(|old| old == bytes) {
-            return Ok(());
-        }
-        if !may_replace {
-            return Err(format!("{target} is another file, which stays as it is"));
-        }
-    }
-    files::write_public(target, &bytes)
 }
 
 /// Returns the ELF files beside the `file` of a release.
@@ -147,19 +133,6 @@ mod tests {
         let found = |release| candidates(Some(directory.path()), code, release);
         assert_eq!(found(Some(7)), [7, 18, 17].map(|release| folder.join(name(release))));
         assert_eq!(found(None), [18, 17, 7].map(|release| folder.join(name(release))));
-    }
-
-    #[test]
-    fn a_file_of_the_user_beside_a_new_release_stays() {
-        let folder = tempfile::tempdir().unwrap();
-        let (program, target) = (folder.path().join("program"), folder.path().join("door.elf"));
-        let copy = |may_replace| copy_beside(&program, target.to_str().unwrap(), may_replace);
-        fs::write(&program, "new").unwrap();
-        fs::write(&target, "old").unwrap();
-        assert!(copy(false).unwrap_err().contains("is another file"));
-        assert_eq!(fs::read(&target).unwrap(), b"old");
-        assert_eq!([copy(true), copy(false)], [Ok(()), Ok(())]);
-        assert_eq!(fs::read(&target).unwrap(), b"new");
     }
 
     #[test]

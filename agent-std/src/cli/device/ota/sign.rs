@@ -99,11 +99,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let Built { images, programs } = read_firmware(Path::new(&folder), board, flags::value(matches, "chip"))?;
     output_file::check(out, "a release", |bytes| Ticket::read(bytes).is_some())?;
     let file = file(&key, board, release, &next_key, &images);
-    let has_replaced = files::beginning(out).is_some_and(|bytes| !bytes.is_empty());
     files::write_public(out, &file)?;
     context.say(&format!("Wrote release {release} for {board}, {} bytes, to {out}", file.len()));
     if Path::new(out).symlink_metadata().is_ok_and(|file| file.is_file()) {
-        symbols::write_beside(context, out, &programs, has_replaced);
+        symbols::write_beside(context, out, &programs);
     }
     if next_key != [0; 32] {
         context.say(&format!("Boards that keep it get the public key {}", STANDARD.encode(next_key)));
