@@ -10,11 +10,14 @@ import { exact, moment, number, say as common } from '../text.js';
 
 /** Maximum number of boards that a row names, and of rows at first. */
 const [NAMES, ROWS] = [3, 5];
+/** A list that is complete for so many milliseconds has its 30 days. It is an hour less, for a clock that differs. */
+const WHOLE = (30 * 24 - 1) * 3_600_000;
 
 const say = {
   title: 'Crashes in the last 30 days',
   failed: 'The crashes cannot be read:',
   more: 'Some older crashes are left out, so the counts are too low.',
+  incomplete: (/** @type {string} */ time) => `Crashes before ${time} may be missing.`,
   backtrace: 'This command prints the backtraces, and turns addresses into files and lines:',
 };
 
@@ -31,8 +34,8 @@ export default async function crashes(view, node) {
   }
 }
 
-/** @param {{Groups: Group[], More: boolean, Hidden: boolean}} found @param {View} view @param {string} [node] */
-function draw({ Groups, More, Hidden }, view, node) {
+/** @param {{Groups: Group[], More: boolean, Hidden: boolean, CompleteSince: number}} found @param {View} view @param {string} [node] */
+function draw({ Groups, More, Hidden, CompleteSince }, view, node) {
   const time = (/** @type {number} */ at) => h('span', { title: exact(at) }, moment(at, view.now()));
   const cells = (/** @type {Group} */ { Place, Cause, Boards, Count, Releases, First, Last }) => [
     [h('code', null, short(Place)), ' ', h('span', { class: 'help' }, Cause)],
@@ -47,6 +50,7 @@ function draw({ Groups, More, Hidden }, view, node) {
   return section('crashes', say.title, [
     Hidden && h('p', { class: 'notice' }, common.partial),
     firstRows(Groups, 'crashes', view, (rows) => table('Crashes', ['Place', 'Boards', 'Count', 'Releases', 'First', 'Last'], rows, key, cells, { class: 'rows crashes' }), ROWS),
+    view.now() - CompleteSince < WHOLE && h('p', { class: 'dim' }, say.incomplete(exact(CompleteSince))),
     More && h('p', { class: 'dim' }, say.more),
     h('p', null, say.backtrace, ' ', copied(`lictor device crashes ${/^\w[\w.-]*$/.test(name) ? name : 'NAME'}`)),
   ], { open: true });

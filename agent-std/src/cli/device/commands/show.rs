@@ -32,6 +32,7 @@ use crate::cli::{
     },
     flags,
     health::Snapshot,
+    own_server::server::Server,
     table::{columns, row},
 };
 
@@ -74,7 +75,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
                     context.complain(&format!("Warning: this record was not compared with the cluster. {error}"));
                     let mut shown = of_record(&record, "unknown");
                     shown["health"] = json!("unknown");
-                    let readings = in_catalog(context, matches, &argument).map(|entry| add_entry(&mut shown, entry));
+                    let entry = in_catalog(context, matches, &argument).ok().flatten();
+                    let readings = entry.map(|entry| add_entry(&mut shown, entry));
                     Ok((shown, readings.unwrap_or_default()))
                 }
                 other => other,
@@ -82,7 +84,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         });
         // Devices have no record, and neither has a board on another computer.
         with_record.or_else(|error| {
-            let entry = in_catalog(context, matches, &argument).ok_or(error)?;
+            if has_record && !matches!(error, Error::NoRecord(_)) {
+                return Err(error);
+            }
+            let entry = match in_catalog(context, matches, &argument) {
+                Ok(entry) => entry.ok_or_else(|| Error::NoRecord(argument.clone()))?,
+                // This user has named an agent or a token, and needs no cluster of their own.
+                Err(of_agent) if Server::is_bypassed(context, matches) => return Err(of_agent),
+                Err(_) => return Err(error),
+            };
             let mut shown = json!({ "name": argument, "state": "no record is known here" });
             let readings = add_entry(&mut shown, entry);
             Ok::<_, Error>((shown, readings))
@@ -117,9 +127,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 /// Looks a board or device up with the token that `device list` uses.
-fn in_catalog(context: &mut Context<'_>, matches: &ArgMatches, name: &str) -> Option<list::Entry> {
-    let access = Access::optional(context, matches).ok()?;
-    list::entry(&Snapshot::read(context, &access.client, None).ok()?, name)
+fn in_catalog(context: &mut Context<'_>, matches: &ArgMatches, name: &str) -> Result<Option<list::Entry>, Error> {
+    let access = Access::optional(context, matches)?;
+    let snapshot = Snapshot::read(context, &access.client, None).map_err(Error::request("reading", "the catalog"))?;
+    Ok(list::entry(&snapshot, name))
 }
 
 /// Adds what the catalog says, and returns the paragraph with the readings.

@@ -121,8 +121,9 @@ fn text(found: &Crashes, groups: &[Group<'_>], backtraces: Option<&Backtraces>, 
     };
     if found.more {
         parts.push("Some older crashes are left out, so the counts are too low.".to_owned());
-    } else if found.complete_since > since {
-        parts.push(format!("The list is complete since {complete}."));
+    }
+    if found.complete_since > since {
+        parts.push(format!("Crashes before {complete} may be missing."));
     }
     parts.join("\n\n")
 }
