@@ -64,9 +64,19 @@ struct Restart<'a> {
     has_crashed: bool,
 }
 
+impl Restart<'_> {
+    /// Takes up to `count` of its unseen starts for crashes, and reduces `count` by them.
+    fn take_unseen(&mut self, count: &mut u64) {
+        let taken = self.unseen.min(*count);
+        self.has_crashed |= taken > 0;
+        self.unseen -= taken;
+        *count -= taken;
+    }
+}
+
 /// Takes the starts after `count` such crashes out of `restarts`. Their report has arrived at `time`.
 ///
-/// It makes one pass, because a board chooses the count.
+/// Its work does not grow with the count, which a board chooses.
 fn explain(restarts: &mut [Restart<'_>], time: u64, crash: &Crash, mut count: u64) {
     let (panic, address) = (panic_of(crash), address(crash.pc()));
     let fits = |reason: Reason<'_>| match reason {
@@ -75,19 +85,24 @@ fn explain(restarts: &mut [Restart<'_>], time: u64, crash: &Crash, mut count: u6
         Reason::Panic(place) => panic.as_deref() == Some(place) || !place.contains(".rs:"),
     };
     let end = restarts.partition_point(|restart| restart.time <= time + RESTART_AFTER_REPORT);
-    // A board sends its report as soon as it reaches a server, so the unseen starts of older entries are no such crashes.
+    // A board sends its report as soon as it reaches a server, so the unseen starts of an older entry only count if its reason fits.
     let recent = restarts.partition_point(|restart| restart.time <= time).saturating_sub(1);
-    for (index, restart) in restarts[..end].iter_mut().enumerate().rev() {
-        if count == 0 {
-            return;
+    let (older, recent) = restarts[..end].split_at_mut(recent);
+    let take_seen = |restart: &mut Restart<'_>, count: &mut u64| {
+        let is_taken = *count > 0 && restart.crash.take_if(|(reason, _)| fits(*reason)).is_some();
+        *count -= u64::from(is_taken);
+        is_taken
+    };
+    for restart in recent.iter_mut() {
+        take_seen(restart, &mut count);
+    }
+    for restart in recent {
+        restart.take_unseen(&mut count);
+    }
+    for restart in older.iter_mut().rev() {
+        if take_seen(restart, &mut count) {
+            restart.take_unseen(&mut count);
         }
-        if restart.crash.take_if(|(reason, _)| fits(*reason)).is_some() {
-            count -= 1;
-        }
-        let unseen = if index >= recent { count.min(restart.unseen) } else { 0 };
-        restart.has_crashed |= unseen > 0;
-        restart.unseen -= unseen;
-        count -= unseen;
     }
 }
 

@@ -89,22 +89,24 @@ pub struct Group<'a> {
     /// In Unix milliseconds.
     pub first: u64,
     pub last: u64,
-    /// The latest crash with a report, or else the latest one.
+    /// The latest report of the board that has sent one first, so that no later board can rename the group. Without any, it is the
+    /// latest crash.
     #[serde(skip)]
     pub example: &'a BoardCrash,
 }
 
 /// Returns the groups, the one with the most boards first. The latest of `crashes` must come first.
 pub fn groups<'a>(crashes: &'a [BoardCrash], place_of: impl Fn(&BoardCrash) -> Place) -> Vec<Group<'a>> {
-    let mut members: BTreeMap<Key, (String, Vec<&BoardCrash>)> = BTreeMap::new();
     // A start after a fault has only its address. The board's report of the same fault has the place.
     let fault = |crash: &'a BoardCrash| Some(((&crash.node, reason_of_fault(&report_of(crash)?)?), crash));
     let faults: BTreeMap<_, _> = crashes.iter().rev().filter_map(fault).collect();
+    let place_of =
+        |crash: &BoardCrash| place_of(faults.get(&(&crash.node, crash.reason.clone())).map_or(crash, |it| it));
+    let mut members: BTreeMap<Key, Vec<&BoardCrash>> = BTreeMap::new();
     for crash in crashes {
-        let Place { text, key } = place_of(faults.get(&(&crash.node, crash.reason.clone())).unwrap_or(&crash));
-        members.entry(key).or_insert((text, Vec::new())).1.push(crash);
+        members.entry(place_of(crash).key).or_default().push(crash);
     }
-    let mut groups: Vec<_> = members.into_values().map(|(place, crashes)| group(place, &crashes)).collect();
+    let mut groups: Vec<_> = members.into_values().map(|crashes| group(&crashes, place_of)).collect();
     // One board that crashes again and again must not come before a bug of the whole fleet.
     groups.sort_by_key(|group| Reverse((group.boards.len(), group.last)));
     groups
@@ -132,11 +134,13 @@ pub fn keep_latest(crashes: &mut Vec<BoardCrash>, limit: usize) -> bool {
     true
 }
 
-fn group<'a>(place: String, crashes: &[&'a BoardCrash]) -> Group<'a> {
-    let example = crashes.iter().find(|crash| !crash.report.0.is_empty()).unwrap_or(&crashes[0]);
+fn group<'a>(crashes: &[&'a BoardCrash], place_of: impl Fn(&BoardCrash) -> Place) -> Group<'a> {
+    let reported = || crashes.iter().filter(|crash| !crash.report.0.is_empty());
+    let first_board = reported().min_by_key(|crash| crash.first).map(|crash| &crash.node);
+    let example = reported().find(|crash| Some(&crash.node) == first_board).unwrap_or(&crashes[0]);
     let mut seen = BTreeSet::new();
     Group {
-        place,
+        place: place_of(example).text,
         cause: cause_of(example),
         boards: crashes.iter().map(|crash| crash.node.as_str()).filter(|node| seen.insert(*node)).collect(),
         count: crashes.iter().map(|crash| crash.count).sum(),

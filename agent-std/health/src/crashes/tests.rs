@@ -82,8 +82,8 @@ fn both_slots_have_the_same_places_and_a_hang_has_one() {
     ];
     let second = vec![(3, sent(&crash(FAULT, 1, 16), 1, 1)), (300, sent(&crash(Cause::Hang, 1, 44), 2, 1))];
     let expected = [
-        r#"0x100ff02c (hang): 2 on ["b", "a"], {17}, 201-300"#,
-        r#"0x100ff010 (hard fault): 2 on ["b", "a"], {17}, 2-3"#,
+        r#"0x10004028 (hang): 2 on ["b", "a"], {17}, 201-300"#,
+        r#"0x10004010 (hard fault): 2 on ["b", "a"], {17}, 2-3"#,
         r#"0x10004014 (hard fault): 1 on ["a"], {17}, 100-100"#,
     ];
     assert_eq!(rows(&[("a", first), ("b", second)]), expected);
@@ -120,6 +120,20 @@ fn a_report_does_not_make_crashes_of_older_starts_and_a_claimed_count_has_a_limi
     let hostile = vec![(2, Event::Restart("watchdog (the last of 18446744073709551615 restarts)"))];
     assert_eq!(rows(&[("a", honest)]), [r#"main.rs:7 (panic): 1 on ["a"], {17}, 501-501"#]);
     assert!(rows(&[("b", hostile)]).iter().any(|row| row.contains("(possible crash, no backtrace): 255 ")));
+}
+
+#[test]
+fn other_starts_around_a_report_count_no_crash_twice() {
+    const SEVERAL: &str = "panic main.rs:7 (the last of 3 restarts)";
+    let replugged = vec![
+        (1, Event::Restart("panic main.rs:7")),
+        (2, sent(&panic(7), 1, 1)),
+        (9, Event::Restart("power-on (the last of 3 restarts)")),
+    ];
+    let looping =
+        vec![(1, Event::Restart(SEVERAL)), (2, Event::Restart("panic main.rs:7")), (3, sent(&panic(7), 1, 4))];
+    assert_eq!(rows(&[("a", replugged)]), [r#"main.rs:7 (panic): 1 on ["a"], {17}, 2-2"#]);
+    assert_eq!(rows(&[("b", looping)]), [r#"main.rs:7 (panic): 4 on ["b"], {17}, 3-3"#]);
 }
 
 #[test]

@@ -90,7 +90,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             let entry = match in_catalog(context, matches, &argument) {
                 Ok(entry) => entry.ok_or_else(|| Error::NoRecord(argument.clone()))?,
                 // This user has named an agent or a token, and needs no cluster of their own.
-                Err(of_agent) if Server::is_bypassed(context, matches) => return Err(of_agent),
+                Err(of_agent) if Server::is_bypassed(context, matches) || flags::is_given(matches, "token") => {
+                    return Err(of_agent);
+                }
                 Err(_) => return Err(error),
             };
             let mut shown = json!({ "name": argument, "state": "no record is known here" });
