@@ -88,7 +88,7 @@ fn a_board_restarts_blinks_and_shows_its_log_from_before_a_panic() -> Result<()>
     has(&cluster.manage("device crashes")?, "No crash was reported since")?;
     shows_a_panic(&cluster, &board, &MPS2_AN386, "oven")?;
     let place = format!("commands.rs:{}", line_with("panic!(")?);
-    let backtrace = format!("{place}: panic, once, …\n… shared::commands::take…\n… at …/{place}\n… shared::serial::…");
+    let backtrace = format!("{place}: panic, once, …\n… shared::commands::take…\nat …/{place}\n… shared::serial::…");
     shows_crashes(&cluster, &[&elf(&MPS2_AN386)?, "oven"], &backtrace)?;
     shows_crashes(&cluster, &[], &format!("{place}  panic  oven  1  -  …\nWarning: no ELF file was found…"))?;
     is_refused(cluster.manage(&["device", "crashes", &elf(&LM3S6965EVB)?, "oven"]), "does not match")?;
@@ -189,9 +189,9 @@ fn two_bugs_on_five_boards_are_two_rows_and_a_hang_is_another_one() -> Result<()
         ("pump", "fault", cluster.add_board(&RISCV32_VIRT, "pump")?),
     ];
     for (name, bug, board) in &boards {
-        let first = start(&cluster, name, |_| true)?;
+        start(&cluster, name, |_| true)?;
         board.crash(bug);
-        start(&cluster, name, |start| start != first)?;
+        shows_crashes(&cluster, &[name], "at 0x…")?;
     }
     let elves = [elf(&LM3S6965EVB)?, elf(&MPS2_AN386)?, elf(&RISCV32_VIRT)?];
     let elves = elves.each_ref().map(String::as_str);
