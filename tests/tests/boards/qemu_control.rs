@@ -202,7 +202,7 @@ fn two_bugs_on_five_boards_are_two_rows_and_a_hang_is_another_one() -> Result<()
         wait::check(shown.lines().filter(|line| line.contains("  ")).count() == 3, || shown)
     })?;
     for (name, ..) in &boards {
-        let callers = "… shared::commands::take…\n… shared::serial::listen…\n… embassy_executor::raw::…";
+        let callers = "… shared::commands::take…\n… shared::serial::listen…\n…embassy_executor::raw::…";
         let shown = shows_crashes(&cluster, &[&elves[..], &[name]].concat(), callers)?;
         println!("{shown}");
     }
