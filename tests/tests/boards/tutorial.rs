@@ -127,6 +127,11 @@ const BOARD_COMMANDS: Part = Part {
         ("lictor device restart", Shows("server-1", "oven has restarted")),
         ("lictor device logs", Shows("server-1", "-- reset --")),
         ("0.052110 INFO", Skips("the test `qemu_control` causes this panic")),
+        // The restart above is no crash.
+        ("lictor device crashes", Shows("server-1", "No crash was reported since")),
+        ("Place", Skips("the test `qemu_control` causes such crashes")),
+        ("lictor device crashes oven", Shows("server-1", "No crash was reported since")),
+        ("sensor.rs:83", Skips("the test `qemu_control` causes such crashes")),
         ("", ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 thermo.service.consul", "10.0.0.1")),
     ],
 };
