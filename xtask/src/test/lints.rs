@@ -44,7 +44,7 @@ pub fn run(areas: &[Area]) -> Result<()> {
         ends.push(core_with_no_and_all_features());
     }
     if areas.contains(&Area::Boards) {
-        ends.push(each_feature("agent-embedded"));
+        ends.push(with_features("agent-embedded", ""));
     }
     shell::all_of(ends)
 }
@@ -154,7 +154,7 @@ fn core_with_no_and_all_features() -> Result<()> {
 }
 
 /// Checks a library without features, and with each one alone.
-fn each_feature(package: &str) -> Result<()> {
+pub(super) fn each_feature(package: &str) -> Result<()> {
     let sets = [String::new()].into_iter().chain(features_of(package)?);
     shell::all_of(sets.map(|set| with_features(package, &set)).collect())
 }

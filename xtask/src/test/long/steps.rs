@@ -102,6 +102,13 @@ pub const STEPS: &[Step] = &[
         run: || crates(Area::Boards),
     },
     Step {
+        name: "embedded_features",
+        area: Area::Boards,
+        about: "the drivers with each feature alone",
+        seconds: 150,
+        run: || lints::each_feature("agent-embedded"),
+    },
+    Step {
         name: "rollout_seeds",
         area: Area::Boards,
         about: "1,000 simulated rollouts",
