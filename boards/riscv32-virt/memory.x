@@ -22,3 +22,6 @@ _settings_end = ORIGIN(SETTINGS) + LENGTH(SETTINGS);
 
 /* RAM that a reset leaves as it is. At each reset, QEMU clears a section at its load address, so that must be elsewhere. */
 SECTIONS { .retained (NOLOAD) : ALIGN(4) { *(.retained .retained.*); . = ALIGN(4); } > RAM AT > FLASH } INSERT AFTER .uninit;
+
+/* The unwind tables stay in the ELF file for `lictor device crashes`, and take no flash. */
+SECTIONS { .eh_frame 0 (INFO) : { KEEP(*(.eh_frame)) } .eh_frame_hdr 0 (INFO) : { *(.eh_frame_hdr) } } INSERT AFTER .stack;
