@@ -50,6 +50,11 @@ pub fn mac() -> [u8; 6] {
 
 /// Resets and starts the controller.
 pub fn start() -> Ethernet<Controller> {
+    // QEMU's FIFO outlasts a reset. If it was full, as after a hang, QEMU delivers no more frames until one has been read.
+    RCTL.write(0);
+    while is_frame_waiting() {
+        DATA.read();
+    }
     RCTL.write(RX_RESET);
     RCTL.write(RX_ON);
     TCTL.write(TX_ON);
@@ -57,6 +62,10 @@ pub fn start() -> Ethernet<Controller> {
     MASK.write(RX_ARRIVED | RX_OVERRUN);
     crate::ETHERNET.enable();
     Ethernet(Controller(mac()))
+}
+
+fn is_frame_waiting() -> bool {
+    WAITING.read() & 0x3f != 0
 }
 
 /// The controller's interrupt: a frame arrived.
@@ -77,7 +86,7 @@ impl Card for Controller {
     }
 
     fn has_frame(&self) -> bool {
-        let has_frame = WAITING.read() & 0x3f != 0;
+        let has_frame = is_frame_waiting();
         // The interrupt handler has masked the interrupt. Enable it again now that the driver reads.
         MASK.write(RX_ARRIVED | RX_OVERRUN);
         has_frame
