@@ -54,7 +54,8 @@ fn spawn_tasks(spawner: Spawner) {
     let [a, b, c, d, ..] = random();
     let resources = RESOURCES.init_with(StackResources::new);
     let seed = u32::from_le_bytes([a, b, c, d]).into();
-    let (stack, runner) = embassy_net::new(Paced::new(eth::start()), settings.stack_config(eth::mac()), resources, seed);
+    let (stack, runner) =
+        embassy_net::new(Paced::new(eth::start()), settings.stack_config(eth::mac()), resources, seed);
     spawner.spawn(network(runner).expect("started once"));
     spawner.spawn(agent(spawner, stack, settings).expect("started once"));
 }
