@@ -85,24 +85,24 @@ fn explain(restarts: &mut [Restart<'_>], time: u64, crash: &Crash, mut count: u6
         Reason::Panic(place) => panic.as_deref() == Some(place) || !place.contains(".rs:"),
     };
     let end = restarts.partition_point(|restart| restart.time <= time + RESTART_AFTER_REPORT);
-    // A board sends its report as soon as it reaches a server, so the unseen starts of an older entry only count if its reason fits.
+    // The recent entries are the last one up to the report, and those just after it. A board sends its report as soon as it reaches
+    // a server, so the unseen starts of an older entry only count if its reason fits.
     let recent = restarts.partition_point(|restart| restart.time <= time).saturating_sub(1);
     let (older, recent) = restarts[..end].split_at_mut(recent);
-    let take_seen = |restart: &mut Restart<'_>, count: &mut u64| {
-        let is_taken = *count > 0 && restart.crash.take_if(|(reason, _)| fits(*reason)).is_some();
-        *count -= u64::from(is_taken);
-        is_taken
+    let take_if_it_fits = |restart: &mut Restart<'_>, count: &mut u64| {
+        if *count > 0 && restart.crash.take_if(|(reason, _)| fits(*reason)).is_some() {
+            *count -= 1;
+            restart.take_unseen(count);
+        }
     };
     for restart in recent.iter_mut() {
-        take_seen(restart, &mut count);
+        take_if_it_fits(restart, &mut count);
     }
     for restart in recent {
         restart.take_unseen(&mut count);
     }
     for restart in older.iter_mut().rev() {
-        if take_seen(restart, &mut count) {
-            restart.take_unseen(&mut count);
-        }
+        take_if_it_fits(restart, &mut count);
     }
 }
 

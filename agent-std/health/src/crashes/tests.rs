@@ -132,6 +132,9 @@ fn other_starts_around_a_report_count_no_crash_twice() {
     ];
     let looping =
         vec![(1, Event::Restart(SEVERAL)), (2, Event::Restart("panic main.rs:7")), (3, sent(&panic(7), 1, 4))];
+    let unplugged = (1, Event::Restart("power-on (the last of 5 restarts)"));
+    let early_report = vec![unplugged, (500, sent(&panic(7), 1, 3)), (501, Event::Restart(SEVERAL))];
+    assert_eq!(rows(&[("c", early_report)]), [r#"main.rs:7 (panic): 3 on ["c"], {17}, 500-500"#]);
     assert_eq!(rows(&[("a", replugged)]), [r#"main.rs:7 (panic): 1 on ["a"], {17}, 2-2"#]);
     assert_eq!(rows(&[("b", looping)]), [r#"main.rs:7 (panic): 4 on ["b"], {17}, 3-3"#]);
 }
