@@ -170,6 +170,11 @@ fn cargo(action: &str, target: &str, features: &str) -> Result<Command> {
     } else {
         toolchain.cargo(target, "core", &args)
     };
+    if target.contains("-none-") {
+        // Without the first flag, a function that never returns does not save its return address, and a panic loses its callers.
+        // The second one keeps the tables in `.debug_frame`, because `.eh_frame` is removed.
+        flags.extend(["-Cforce-unwind-tables", "-Cllvm-args=-force-dwarf-frame-section"].map(String::from));
+    }
     // The places of panics that remain in the code must not name folders of this machine.
     let sysroot = shell::output(Command::new("rustc").args(["--print", "sysroot"]));
     let folders = [std::env::home_dir(), std::env::var_os("CARGO_HOME").map(Into::into), sysroot.map(Into::into)];
