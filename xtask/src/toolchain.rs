@@ -102,7 +102,8 @@ impl Toolchain {
     /// [`Toolchain::cargo_without_frame_pointer`] for firmware whose crash reports have a scan of the stack.
     ///
     /// A function that never returns only saves its return address if the compiler makes unwind tables. Otherwise the
-    /// backtrace of a panic would lack its callers. The linker script drops those tables.
+    /// backtrace of a panic would lack its callers. The linker script drops those tables. The RISC-V board has the
+    /// flag in its `.cargo/config.toml`.
     ///
     /// # Errors
     ///

@@ -5,8 +5,9 @@
 //!
 //! - [`Recorder::walk`] follows the frame pointers. Rust has them on a Cortex-M, and on RISC-V with `-C force-frame-pointers`.
 //! - [`Recorder::scan`] is for code without them. It keeps the words of the stack that look like return addresses, and their
-//!   positions. `lictor device crashes` selects the true ones with the unwind tables of the ELF file. Build with
-//!   `-C force-unwind-tables`: without it, a function that never returns does not save its caller, as for a panic.
+//!   positions. `lictor device crashes` selects the true ones with the unwind tables of the ELF file. Build the firmware
+//!   and `core` with `-C force-unwind-tables`. Otherwise a function that never returns does not save its return address, and a panic
+//!   loses its callers.
 
 #[allow(unsafe_code, reason = "it reads registers, the stack and the machine code")]
 mod recorder;

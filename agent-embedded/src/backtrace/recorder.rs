@@ -143,7 +143,7 @@ impl Recorder {
             // The processor has pushed r0 to r3, r12, and then these two. This bit says that it has used another stack.
             let pushed = Some(entry.caller_sp).filter(|_| entry.return_address & 4 == 0)?;
             (at.lr, at.pc) = (self.read(pushed + 20)?, self.read(pushed + 24)?);
-            // The start-up code has no frame, so the register is the boot loader's. All true frames are above the pushed words.
+            // The start-up code sets no frame pointer, so `fp` may still be the boot loader's. A true one is above the pushed words.
             if at.fp < pushed + 32 {
                 at.fp = 0;
             }
