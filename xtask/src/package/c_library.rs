@@ -30,13 +30,14 @@ const SOFT_CIPHERS: [&str; 3] = ["--cfg=aes_compact", "--cfg=aes_force_soft", "-
 
 /// Sections that are removed. No floating-point number crosses the interface, so without its attributes the code links
 /// with soft, softfp and hard-float firmware. Nothing unwinds, and the tables for that would need Rust's runtime.
-const REMOVED: [&str; 9] = [
+const REMOVED: [&str; 10] = [
     ".llvmbc",
     ".llvmcmd",
     ".ARM.attributes",
     ".riscv.attributes",
     ".ARM.exidx*",
     ".rel.ARM.exidx*",
+    ".ARM.extab*",
     ".eh_frame",
     ".rela.eh_frame",
     "*DW.ref.rust_eh_personality",
