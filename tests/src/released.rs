@@ -15,6 +15,8 @@ pub const V0_1: Release = Release { commit: "e5116f6a", version: "0.1.0" };
 pub const V0_2: Release = Release { commit: "f3f47585", version: "0.2.0" };
 /// The release 0.3.0.
 pub const V0_3: Release = Release { commit: "a7edcdd1", version: "0.3.0" };
+/// The release 0.4.0.
+pub const V0_4: Release = Release { commit: "9bd9f86d", version: "0.4.0" };
 
 /// Gives all releases the same profile, so that their common dependencies compile once.
 const PROFILE: [&str; 2] = ["--config=profile.dev.debug=false", r#"--config=profile.dev.package."*".codegen-units=1"#];

@@ -68,6 +68,15 @@ fn obeys(site: &Site, firmware: &Path) -> Result<()> {
     })
 }
 
+/// Today's server finds a reading in the output of the old firmware.
+fn has_a_reading(site: &Site) -> Result<()> {
+    let series = format!(r#"lictor_reading{{node="{NAME}",check="temperature",name="value"}} "#);
+    wait::until("the reading of the thermometer", TIMEOUT, || {
+        let page = site.cluster.server().http.with_token(&site.cluster.token).get_bytes("/v1/health/metrics")?;
+        has(&String::from_utf8(page)?, &series)
+    })
+}
+
 fn is_at_the_site(site: &Site) -> Result<()> {
     site.cluster.server().wait_for_dns("thermo.service.acme.site.consul", &[site.address()])
 }
@@ -107,6 +116,7 @@ pub fn follows_the_upgrade(release: Release, flags: &[&str]) -> Result<()> {
     obeys(&site, old)?;
     is_healthy(&site, release.version)?;
     is_at_the_site(&site)?;
+    has_a_reading(&site)?;
     let key = site.owner.private_key_flag();
     site.cluster.run(&["device", "configure", "-cluster=cluster", &key, "-watch=5s", &format!("{NAME}.img")])?;
     is_healthy(&site, release.version)?;

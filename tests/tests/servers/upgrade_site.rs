@@ -1,8 +1,8 @@
-//! A secure cluster of 0.2.0 or 0.3.0 with boards, a history, silences and open alerts is upgraded server by server under writes, and
+//! A secure cluster of 0.2.0 to 0.4.0 with boards, a history, silences and open alerts is upgraded server by server under writes, and
 //! loses none of them. While the versions are mixed, the leader changes from an old server to a new one and back, and each
-//! sends a snapshot to a server of the other version. The cluster of 0.3.0 also has sites and watched addresses.
+//! sends a snapshot to a server of the other version. From 0.3.0 on, the cluster also has sites and watched addresses.
 //!
-//! The boards run today's firmware with settings of that release. `released_firmware_0_2` and `_0_3` have the old firmware.
+//! The boards run today's firmware with settings of that release. `released_firmware_0_2` to `_0_4` have the old firmware.
 
 mod alerts;
 mod history;
@@ -12,11 +12,11 @@ use std::{fs, path::Path, time::Duration};
 
 use agent_tests::{
     Result,
-    cli::is_refused,
+    cli::{has, is_refused},
     cluster::{Cluster, SETTLE_TIMEOUT},
     http::list,
     qemu::{Board, LM3S6965EVB},
-    released::{Release, V0_2, V0_3},
+    released::{Release, V0_2, V0_3, V0_4},
     upgrade::{Upgrade, rest_of_line},
     wait,
 };
@@ -241,6 +241,14 @@ impl Site {
         })
     }
 
+    /// Causes a fault, and waits for the start after it.
+    fn crash_the_oven(&self) -> Result<()> {
+        let start = || self.cluster().node("oven").meta("lictor-start");
+        let before = start()?;
+        self.running[0].crash("fault");
+        wait::until("the next start of oven", TIMEOUT, || wait::check(start()? != before, || before.clone()))
+    }
+
     /// Runs the commands that need 0.3 on all servers.
     fn use_new_features(&self) -> [Result<String>; 2] {
         let bind = "device provision -cluster=cluster -out=pump.img -remote -keep-token -site=acme pump";
@@ -276,6 +284,11 @@ fn boards_history_silences_alerts_and_writes_outlast_the_upgrade_from_0_3() -> R
     upgrade_from(V0_3)
 }
 
+#[test]
+fn boards_history_silences_alerts_and_writes_outlast_the_upgrade_from_0_4() -> Result<()> {
+    upgrade_from(V0_4)
+}
+
 fn upgrade_from(release: Release) -> Result<()> {
     let mut site = Site::start(release)?;
     let old = site.upgrade.old.clone();
@@ -295,8 +308,14 @@ fn upgrade_from(release: Release) -> Result<()> {
             }
         }
     }
+    // The last old server could not store a crash report, so the board has to keep it.
+    site.crash_the_oven()?;
+    site.check_under(&new)?;
     site.upgrade.next_server(true)?;
     site.check_under(&new)?;
+    wait::until("the crash report", TIMEOUT, || {
+        has(&site.cluster().manage("device crashes oven")?, "undefined instruction, once")
+    })?;
 
     site.repair()?;
     for result in site.use_new_features() {

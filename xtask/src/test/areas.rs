@@ -151,6 +151,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "released_firmware", area: Boards, seconds: 1200, alone: false, long: true },
     Module { name: "released_firmware_0_2", area: Boards, seconds: 900, alone: false, long: true },
     Module { name: "released_firmware_0_3", area: Boards, seconds: 900, alone: false, long: true },
+    Module { name: "released_firmware_0_4", area: Boards, seconds: 900, alone: false, long: true },
     Module { name: "secure_updates", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "hardware", area: Boards, seconds: 700, alone: false, long: true },
     Module { name: "nucleo", area: Boards, seconds: 600, alone: false, long: true },

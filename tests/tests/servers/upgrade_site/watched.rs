@@ -1,4 +1,4 @@
-//! Two addresses that the agent of a server of 0.3.0 watches: `printer` works, and `camera` fails.
+//! Two addresses that a server of 0.3.0 or 0.4.0 watches: `printer` works, and `camera` fails.
 
 use agent_tests::{
     Result,

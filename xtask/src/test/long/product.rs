@@ -9,7 +9,7 @@ use std::{path::Path, process::Command};
 use crate::shell;
 
 /// The long tests that are due after any change of product code. All others are only due for a new version.
-pub const TESTS: [&str; 21] = [
+pub const TESTS: [&str; 22] = [
     // The main job.
     "alerts",
     "board_histories",
@@ -27,6 +27,7 @@ pub const TESTS: [&str; 21] = [
     "processors",
     // Upgrades.
     "released_firmware_0_3",
+    "released_firmware_0_4",
     "upgrade",
     "upgrade_boards",
     "upgrade_site",
