@@ -241,12 +241,16 @@ impl Site {
         })
     }
 
-    /// Causes a fault, and waits for the start after it.
-    fn crash_the_oven(&self) -> Result<()> {
-        let start = || self.cluster().node("oven").meta("lictor-start");
-        let before = start()?;
+    /// Causes a fault, and waits until the new leader has stored its report. The old server gets that report too.
+    fn crash_the_oven(&mut self) -> Result<()> {
         self.running[0].crash("fault");
-        wait::until("the next start of oven", TIMEOUT, || wait::check(start()? != before, || before.clone()))
+        self.history.crashes += 1;
+        let leader = self.upgrade.healthy_leader()?;
+        let leader = self.cluster().servers.iter().find(|server| server.name == leader).ok_or("no such server")?;
+        wait::until("the report and the restart", TIMEOUT, || {
+            has(&leader.api().get("/v1/health/crashes?node=oven")?.to_string(), "undefined instruction")?;
+            has(&leader.api().get("/v1/health/history?node=oven")?.to_string(), r#""Cause":"panic""#)
+        })
     }
 
     /// Runs the commands that need 0.3 on all servers.
@@ -297,10 +301,13 @@ fn upgrade_from(release: Release) -> Result<()> {
     site.check_under(&old)?;
 
     site.upgrade.cluster.program.clone_from(&new);
-    for _follower in 0..2 {
+    for follower in 0..2 {
         site.upgrade.next_server(true)?;
         for leader in [&old, &new, &old] {
             site.check_under(leader)?;
+            if follower == 1 && leader == &new {
+                site.crash_the_oven()?;
+            }
         }
         if release == V0_2 {
             for result in site.use_new_features() {
@@ -308,14 +315,9 @@ fn upgrade_from(release: Release) -> Result<()> {
             }
         }
     }
-    // The last old server could not store a crash report, so the board has to keep it.
-    site.crash_the_oven()?;
-    site.check_under(&new)?;
     site.upgrade.next_server(true)?;
     site.check_under(&new)?;
-    wait::until("the crash report", TIMEOUT, || {
-        has(&site.cluster().manage("device crashes oven")?, "undefined instruction, once")
-    })?;
+    has(&site.cluster().manage("device crashes oven")?, "undefined instruction, once")?;
 
     site.repair()?;
     for result in site.use_new_features() {

@@ -17,6 +17,8 @@ const FIELDS: [&str; 7] = ["Type", "Kind", "Node", "Service", "Status", "Cause",
 pub struct History {
     /// The entries of the last stage.
     entries: Vec<Value>,
+    /// How often the test has made `oven` crash.
+    pub crashes: usize,
 }
 
 impl History {
@@ -64,7 +66,7 @@ impl History {
             wait::check(of(entries, node).all(|entry| entry["Kind"] != "failed"), || format!("{node} has failed"))?;
         }
         let restarts = of(entries, "oven").filter(|entry| entry["Type"] == "restart").count();
-        wait::check(restarts == 1, || format!("oven has restarted {restarts} times"))?;
+        wait::check(restarts == 1 + self.crashes, || format!("oven has restarted {restarts} times"))?;
         let outages = of(entries, recovered).filter(|entry| entry["End"] != 0).count();
         wait::check(outages == 1, || format!("{recovered} has {outages} outages"))
     }
@@ -75,12 +77,13 @@ fn of<'a>(entries: &'a [Value], node: &str) -> impl Iterator<Item = &'a Value> {
 }
 
 /// Returns the server's own entries, without those about servers: a restart may count as a failure. Only old servers list
-/// the short wait before a board has joined.
+/// the short wait before a board has joined, and crash reports.
 fn read(server: &Agent) -> Result<Vec<Value>> {
     let history = server.api().get("/v1/health/history?stale&limit=5000")?;
     let mut entries = list(&history["Entries"]).to_vec();
     entries.retain(|entry| !text(entry, "Node").starts_with("server-"));
     entries.retain(|entry| entry["Kind"] != "never-joined" || entry["Node"] == "drawer");
+    entries.retain(|entry| entry["Kind"] != "crash");
     Ok(entries)
 }
 
