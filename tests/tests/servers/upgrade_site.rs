@@ -241,14 +241,13 @@ impl Site {
         })
     }
 
-    /// Causes a fault, and waits until the new leader has stored its report. The old server gets that report too.
+    /// Causes a fault, and waits for the start after it. Whether its report arrives yet depends on the server that the board uses.
     fn crash_the_oven(&mut self) -> Result<()> {
         self.running[0].crash("fault");
         self.history.crashes += 1;
         let leader = self.upgrade.healthy_leader()?;
         let leader = self.cluster().servers.iter().find(|server| server.name == leader).ok_or("no such server")?;
-        wait::until("the report and the restart", TIMEOUT, || {
-            has(&leader.api().get("/v1/health/crashes?node=oven")?.to_string(), "undefined instruction")?;
+        wait::until("the restart", TIMEOUT, || {
             has(&leader.api().get("/v1/health/history?node=oven")?.to_string(), r#""Cause":"panic""#)
         })
     }
@@ -317,7 +316,11 @@ fn upgrade_from(release: Release) -> Result<()> {
     }
     site.upgrade.next_server(true)?;
     site.check_under(&new)?;
-    has(&site.cluster().manage("device crashes oven")?, "undefined instruction, once")?;
+    // If the board still has its report, it offers it again after an hour, or at its next start.
+    site.cluster().manage("device restart oven")?;
+    wait::until("the crash report", TIMEOUT, || {
+        has(&site.cluster().manage("device crashes oven")?, "undefined instruction, once")
+    })?;
 
     site.repair()?;
     for result in site.use_new_features() {
