@@ -62,6 +62,7 @@ mod released_firmware;
 mod released_firmware_0_2;
 #[cfg(feature = "long")]
 mod released_firmware_0_3;
+#[cfg(feature = "long")]
 mod released_firmware_0_4;
 mod remote_networks;
 mod rollouts;
