@@ -70,7 +70,7 @@ fn obeys(site: &Site, firmware: &Path) -> Result<()> {
 
 /// Today's server finds a reading in the output of the old firmware.
 fn has_a_reading(site: &Site) -> Result<()> {
-    let series = format!(r#"lictor_reading{{node="{NAME}",check="temperature",name="value"}} "#);
+    let series = format!(r#"lictor_reading{{node="{NAME}",check="temperature",name="value",site="acme"}} "#);
     wait::until("the reading of the thermometer", TIMEOUT, || {
         let page = site.cluster.server().http.with_token(&site.cluster.token).get_bytes("/v1/health/metrics")?;
         has(&String::from_utf8(page)?, &series)
