@@ -8,7 +8,12 @@ mod alerts;
 mod history;
 mod watched;
 
-use std::{fs, path::Path, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
 
 use agent_tests::{
     Result,
@@ -26,6 +31,8 @@ use self::{alerts::Alerts, history::History, watched::Watched};
 
 /// A remote board fails after 70 s, and a board waits up to half a minute after a failed call.
 const TIMEOUT: Duration = Duration::from_secs(180);
+/// A service that is deregistered only counts as lost if it has failed for 45 s.
+const LOST_AFTER: Duration = Duration::from_secs(50);
 /// The exit code of `status -check`.
 const CRITICAL: i32 = 2;
 /// Raft takes a snapshot after so many entries.
@@ -113,9 +120,11 @@ impl Site {
         for node in ["fan", "vent", "nas", "lamp", "heater", "mill"] {
             self.set(node, "critical")?;
         }
+        let failing_since = Instant::now();
         self.cluster().manage("device restart oven")?;
         self.alerts.expect(&["fridge", "gate", "lamp", "heater", "mill"], "firing")?;
         self.silence("heater")?;
+        thread::sleep(LOST_AFTER.saturating_sub(failing_since.elapsed()));
         self.write("/v1/catalog/deregister", &json!({"Node": "mill", "ServiceID": "mill"}))?;
         self.alerts.expect(&["mill"], "firing, removed")?;
         if self.release != V0_2 {
@@ -249,7 +258,8 @@ impl Site {
         let leader = self.cluster().servers.iter().find(|server| server.name == leader).ok_or("no such server")?;
         wait::until("the restart", TIMEOUT, || {
             has(&leader.api().get("/v1/health/history?node=oven")?.to_string(), r#""Cause":"panic""#)
-        })
+        })?;
+        self.finds("oven")
     }
 
     /// Runs the commands that need 0.3 on all servers.

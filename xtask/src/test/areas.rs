@@ -127,7 +127,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "upgrade", area: Servers, seconds: 600, alone: false, long: true },
     Module { name: "upgrade_boards", area: Servers, seconds: 90, alone: false, long: true },
     Module { name: "upgrade_watches", area: Servers, seconds: 90, alone: false, long: true },
-    Module { name: "upgrade_site", area: Servers, seconds: 900, alone: false, long: true },
+    Module { name: "upgrade_site", area: Servers, seconds: 1400, alone: false, long: true },
     module("dial", Peers, 10),
     module("lookups", Peers, 30),
     module("mdns", Peers, 10),

@@ -7,7 +7,7 @@ use agent_tests::{
     receiver::Receiver,
     wait,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{TIMEOUT, alerts::Alerts};
 
@@ -50,6 +50,8 @@ impl Watched {
         self.camera.set_down(false);
         alerts.expect(&["camera"], "resolved")?;
         cluster.manage("services move")?;
+        let of_the_agent = cluster.get("/v1/agent/services")?;
+        wait::check(of_the_agent == json!({}), || format!("the agent still has {of_the_agent}"))?;
         self.printer.set_down(true);
         alerts.expect(&["printer"], "firing")
     }
