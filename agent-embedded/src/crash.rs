@@ -15,7 +15,8 @@
 //! }
 //! ```
 //!
-//! Other firmware calls a [`Recorder`](crate::backtrace::Recorder), then [`log_panic`] or [`log_fault`], and resets its chip.
+//! Other firmware calls a [`backtrace::Recorder`](crate::backtrace::Recorder), then [`log_panic`] or [`log_fault`], and
+//! resets its chip.
 
 use core::{
     fmt::{self, Write},
