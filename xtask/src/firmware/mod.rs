@@ -335,6 +335,9 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
             true => toolchain.cargo_for_size(board.target, board.std, args)?,
             false => toolchain.cargo(board.target, board.std, args),
         };
+        if board.locates_panics() {
+            shorten_paths_of_libraries(&mut build, board.target);
+        }
         match features {
             DEFAULT => &mut build,
             SLEEPER => build.args(["--example", features]),
@@ -369,6 +372,18 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
         None => drop(fs::remove_file(&beside)),
     }
     Ok(elf)
+}
+
+/// Removes cargo's folder from the places of panics in libraries. It would be in flash once for each file, about 6 KB in all.
+/// The debug information keeps the whole paths.
+fn shorten_paths_of_libraries(build: &mut Command, target: &str) {
+    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(std::env::home_dir()?.join(".cargo")));
+    let registries = home.and_then(|home| fs::read_dir(home.join("registry/src")).ok()).into_iter().flatten().flatten();
+    let mut flags: Vec<_> =
+        registries.map(|folder| format!("--remap-path-prefix={}=", folder.path().display())).collect();
+    flags.push("--remap-path-scope=macro".to_owned());
+    // A list of strings in JSON is also TOML.
+    build.args(["--config", &format!("target.{target}.rustflags={}", serde_json::Value::from(flags))]);
 }
 
 /// Builds the boot loader for a chip, and returns the path of its bytes.
