@@ -62,10 +62,10 @@ mod driver;
 mod event_queue;
 #[cfg(feature = "net")]
 mod find;
-#[cfg(all(test, any(feature = "persist", feature = "update")))]
+#[cfg(all(test, any(feature = "persist", feature = "updater")))]
 mod flash_model;
 mod flash_page;
-#[cfg(feature = "net")]
+#[cfg(any(feature = "net", feature = "updater"))]
 mod fmt;
 #[cfg(feature = "net")]
 mod guard;

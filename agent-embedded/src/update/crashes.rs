@@ -18,8 +18,10 @@ const FORGOTTEN: Duration = Duration::from_secs(24 * 3600);
 const MARK: u32 = 0x4c6a_0000;
 const OFFLINE: u32 = 1 << 7;
 /// The word before a restart for an update or a rollback.
+#[cfg(any(test, feature = "update"))]
 pub(super) const UPDATE: u32 = 0x4c69_7570;
 /// The word before a restart by `lictor device restart`.
+#[cfg(any(test, feature = "update"))]
 pub(super) const REQUESTED: u32 = 0x4c69_7271;
 
 /// The crashes before this start.

@@ -24,7 +24,7 @@ pub fn format_read_by(image: &[u8]) -> u8 {
 }
 
 /// Returns the newest format that this firmware reads. The call keeps the mark in the image.
-#[cfg(feature = "update")]
+#[cfg(feature = "updater")]
 pub(super) fn own() -> u8 {
     core::hint::black_box(&MARK)[PREFIX.len()]
 }

@@ -12,42 +12,46 @@
 //! | from the command to a board | [`Order`], [`SettingsOrder`] |
 //! | from a board to the command | [`Metadata`], with its [`Status`] |
 
-#[cfg(feature = "update")]
+#[cfg(feature = "updater")]
 mod annex;
-#[cfg(feature = "update")]
+#[cfg(feature = "updater")]
 mod crashes;
+#[cfg(feature = "updater")]
+mod flash;
 mod format;
-#[cfg(feature = "update")]
+#[cfg(feature = "updater")]
 mod key_log;
 mod keys;
 mod metadata;
 mod order;
 #[cfg(feature = "update")]
 mod ota;
-#[cfg(feature = "update")]
+#[cfg(feature = "updater")]
 mod otadata;
 mod panic;
 #[cfg(test)]
-#[cfg(feature = "update")]
+#[cfg(feature = "updater")]
 mod power_cuts;
 mod product;
 mod record;
 mod settings;
-#[cfg(feature = "update")]
+#[cfg(feature = "updater")]
 mod settings_trial;
-#[cfg(feature = "update")]
+#[cfg(feature = "updater")]
 mod signature;
-#[cfg(feature = "update")]
+#[cfg(feature = "updater")]
 mod slots;
 mod status;
+#[cfg(feature = "updater")]
+mod storage;
 #[cfg(feature = "update")]
 mod task;
 mod ticket;
-/// For Lictor's simulator. It is no part of the stable API.
-#[cfg(feature = "update")]
+/// For Lictor's simulator and its library for C. It is no part of the stable API.
+#[cfg(feature = "updater")]
 #[doc(hidden)]
 pub mod updater;
-#[cfg(feature = "update")]
+#[cfg(feature = "updater")]
 mod verdict;
 
 pub use format::{BASE_FORMAT, format_read_by};
@@ -57,8 +61,8 @@ pub use order::Order;
 #[cfg(feature = "update")]
 pub(crate) use ota::end_overdue_trial;
 #[cfg(feature = "update")]
-pub use ota::{Chip, Ota, OtaMemory, Register, SettingsArea, restart, restart_after_panic};
-#[cfg(feature = "update")]
+pub use ota::{Chip, Ota, OtaMemory, Register, restart, restart_after_panic};
+#[cfg(feature = "updater")]
 pub use otadata::{OTADATA, end_otadata_trial};
 pub use panic::Panic;
 pub use product::Product;
@@ -70,6 +74,8 @@ pub use status::{Refusal, Status};
 #[cfg(feature = "update")]
 pub use task::{Firmware, Inbox, KEYS, Notes, Updates};
 pub use ticket::{Image, Ticket};
+#[cfg(feature = "updater")]
+pub use updater::SettingsArea;
 
 /// The signed start of a release: its number, its kind of board and the hashes of its images.
 pub type Manifest<'a> = Ticket<'a>;
@@ -82,7 +88,7 @@ pub const RELEASE: &str = "release";
 /// Node metadata: what an update is doing, such as `17 loading`.
 pub const UPDATE: &str = "update";
 /// Node metadata: the newest format of settings that the board accepts, because the firmware in both slots reads it. Without
-/// it, that is [`BASE_FORMAT`].
+/// it, that is [`BASE_FORMAT`]. With 0, the board only takes settings by cable.
 pub const SETTINGS_FORMAT: &str = "settings_format";
 /// Node metadata: what the settings protect calls with, [`SECURED_BY_CHANNEL`], [`SECURED_BY_TOKEN`] or `remote`. It is missing if
 /// they have no token, and on older firmware.

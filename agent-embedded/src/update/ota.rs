@@ -7,7 +7,7 @@ use embassy_sync::blocking_mutex::CriticalSectionMutex;
 use embedded_storage::nor_flash::NorFlash;
 
 use super::{
-    Inbox, Layout, Panic, Product, SettingsPages,
+    Inbox, Layout, Panic, Product, SettingsArea,
     crashes::{self, Crashes},
     task::{LOOK_INTERVAL, drive, until, uptime},
     updater::{Boot, Step, Updater, read_settings},
@@ -75,21 +75,6 @@ pub enum Register {
     Trial = 0,
     /// Counts crashes.
     Crashes = 1,
-}
-
-/// Where a [`Chip`] has its settings, in bytes from the start of the flash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum SettingsArea {
-    /// It has a second sector, so `lictor device configure` can send new ones.
-    TwoPages(SettingsPages),
-    /// They are only written by cable.
-    OnePage {
-        /// The page with the settings.
-        settings: u32,
-        /// 1,920 erased bytes that flashing the firmware does not touch, for the key of `lictor device sign -next-key`.
-        key_log: u32,
-    },
 }
 
 /// The memory of [`Ota`], about 5 KB. Keep it in a static.

@@ -1,25 +1,22 @@
-//! What an update writes into the flash: the image in the other slot, and the records.
+//! What an update does to the slots: the image in the other one, and the records. A [`Storage`] writes them.
 
-use agent_core::wire::crc;
 use ed25519_compact::sha512;
 use embedded_storage::nor_flash::NorFlash;
 
 use super::{
-    BASE_FORMAT, CHUNK, ImageId, Layout, Record, TRIAL,
+    BASE_FORMAT, ImageId, Layout, Record, TRIAL,
     annex::{Annex, Probation, Spare},
-    format, otadata,
+    flash, format,
+    storage::{BLOCK, Entry, Place, Storage, Written},
 };
 use crate::fmt::log;
-
-/// Bytes that are read at once.
-const BLOCK: usize = 256;
 
 /// The flash of a board with two slots. Methods that return `false` or `None` have logged why.
 pub(super) struct Slots<F> {
     pub flash: F,
-    layout: Layout,
+    pub layout: Layout,
     /// The slot that runs.
-    slot: usize,
+    pub slot: usize,
     /// The newest record.
     pub record: Record,
     /// What is behind it.
@@ -33,33 +30,26 @@ pub(super) struct Slots<F> {
 }
 
 impl<F: NorFlash> Slots<F> {
-    /// Bytes that are erased at once.
-    const SECTOR: u32 = CHUNK.next_multiple_of(F::ERASE_SIZE) as u32;
-
     /// Reads the newest record. `slot` is the one that runs.
     pub fn new(mut flash: F, layout: Layout, slot: usize) -> Self {
-        let pages = layout.records.map(|page| {
-            let mut bytes = [0; Record::LEN];
-            // A page that cannot be read has no record.
-            let _ = flash.read(page, &mut bytes);
-            bytes
-        });
-        let newest = Record::newest([&pages[0], &pages[1]]);
-        let mut formats = newest.map_or([0; 2], |(page, _)| [0, 1].map(|slot| pages[page][Record::FORMATS + slot]));
+        let (page, entry) = flash::load(&mut flash, layout).unwrap_or((1, Entry::default()));
+        Slots { page, ..Slots::with_entry(flash, layout, slot, entry) }
+    }
+}
+
+impl<F: Storage> Slots<F> {
+    /// `entry` is the newest one in `flash`.
+    pub fn with_entry(flash: F, layout: Layout, slot: usize, entry: Entry) -> Self {
+        let Entry { record, annex, mut formats } = entry;
         formats[slot] = format::own();
-        let (page, record) = newest.unwrap_or((1, Record::default()));
-        let mut bytes = [0; Annex::LEN];
-        // A page that cannot be read has no annex.
-        let _ = flash.read(layout.records[page] + Annex::AT, &mut bytes);
-        let annex = newest.and_then(|_| Annex::decode(&bytes, record.count)).unwrap_or_default();
-        Slots { flash, layout, slot, record, annex, page, formats, has_otadata: false }
+        Slots { flash, layout, slot, record, annex, page: 0, formats, has_otadata: false }
     }
 
     /// The newest format of settings that all firmware in the flash reads. An erased slot never starts.
     pub fn common_format(&mut self) -> u8 {
         let (own, other) = (self.formats[self.slot], 1 - self.slot);
         let mut start = [0; Record::LEN];
-        let is_erased = self.flash.read(self.layout.slots[other], &mut start).is_ok() && start == [0xff; Record::LEN];
+        let is_erased = self.flash.read_other(&self.place(), 0, &mut start) && start == [0xff; Record::LEN];
         if is_erased { own } else { own.min(self.formats[other].max(BASE_FORMAT)) }
     }
 
@@ -86,22 +76,16 @@ impl<F: NorFlash> Slots<F> {
     }
 
     /// Writes the chunk that begins `at` bytes into the other slot, and adds what is in the flash then to `hash`. Chunks must
-    /// come in their order, because the first one of a sector erases it.
+    /// come in their order.
     pub fn write_chunk(&mut self, at: u32, chunk: &[u8], hash: &mut sha512::Hash) -> bool {
-        let address = self.layout.slots[1 - self.slot] + at;
-        // Some chips only write whole words.
-        let (words, rest) = chunk.split_at(chunk.len() - chunk.len() % F::WRITE_SIZE);
-        let mut block = [0xff; BLOCK];
-        block[..rest.len()].copy_from_slice(rest);
-        let last = &block[..rest.len().next_multiple_of(F::WRITE_SIZE)];
-        let is_written = (!at.is_multiple_of(Self::SECTOR)
-            || self.flash.erase(address, address + Self::SECTOR).is_ok())
-            && (words.is_empty() || self.flash.write(address, words).is_ok())
-            && (last.is_empty() || self.flash.write(address + words.len() as u32, last).is_ok());
+        let (place, mut block) = (self.place(), [0; BLOCK]);
+        let is_written = self.flash.write_other(&place, at, chunk);
         let read_back = |(part, from): (&[u8], u32)| {
-            self.flash.read(from, &mut block).map(|()| hash.update(&block[..part.len()])).is_ok()
+            let is_read = self.flash.read_other(&place, from, &mut block);
+            hash.update(&block[..part.len()]);
+            is_read
         };
-        written(is_written && chunk.chunks(BLOCK).zip((address..).step_by(BLOCK)).all(read_back))
+        written(is_written && chunk.chunks(BLOCK).zip((at..).step_by(BLOCK)).all(read_back))
     }
 
     /// Prepares the one start of the release in the other slot. Returns the value for the register that the boot loader reads.
@@ -122,18 +106,20 @@ impl<F: NorFlash> Slots<F> {
     }
 
     fn try_other(&mut self, record: Record, annex: Annex) -> Option<u32> {
-        let other = 1 - self.slot;
-        // The record comes first, so that a release never starts without its number.
-        let is_ready = self.write_record(record, annex)
-            && (!self.has_otadata || written(otadata::begin_trial(&mut self.flash, other).is_ok()));
-        is_ready.then_some(TRIAL + other as u32)
+        let entry = self.next_entry(record, annex);
+        let done = self.flash.try_other(&self.place(), &entry);
+        if done != Written::Nothing {
+            self.adopt(&entry);
+        }
+        written(done == Written::All).then_some(TRIAL + 1 - self.slot as u32)
     }
 
     /// Confirms the release that runs, which is `image`. Its `next_key` replaces the everyday key.
     pub fn keep(&mut self, next_key: Option<[u8; 32]>, image: Option<ImageId>) -> bool {
         let key = next_key.unwrap_or(self.record.key);
         // The other slot is still the confirmed one, so it is whole.
-        let mut annex = Annex { spare: self.checksum_of_other().map_or(Spare::Unknown, Spare::Previous), ..self.annex };
+        let spare = self.flash.checksum_of_other(&self.place()).map_or(Spare::Unknown, Spare::Previous);
+        let mut annex = Annex { spare, ..self.annex };
         annex.images[self.slot] = image;
         if annex.probation == Probation::Offered {
             annex.probation = Probation::Running { has_lost: false };
@@ -169,7 +155,7 @@ impl<F: NorFlash> Slots<F> {
         let Spare::Previous(checksum) = self.annex.spare else { return false };
         self.is_confirmed()
             && self.formats[1 - self.slot].max(BASE_FORMAT) >= format
-            && self.checksum_of_other() == Some(checksum)
+            && self.flash.check_other(&self.place()) == Some(checksum)
     }
 
     /// Sets the key that replaces the everyday key of the settings. Zeros stand for none.
@@ -178,54 +164,38 @@ impl<F: NorFlash> Slots<F> {
     }
 
     fn confirm(&mut self, record: Record, annex: Annex) -> bool {
-        let is_confirmed = self.write_record(record, annex);
-        if is_confirmed && self.has_otadata {
-            // The record has decided. If this fails, the next start makes up for it.
-            written(otadata::confirm(&mut self.flash, record.slot.into()).is_ok());
-        }
-        is_confirmed
+        self.change(record, annex, F::confirm)
     }
 
-    /// A checksum of the other slot, up to its first blank [`CHUNK`]. The length of an image that was written by cable, or by
-    /// older firmware, is not known.
-    fn checksum_of_other(&mut self) -> Option<u32> {
-        let start = self.layout.slots[1 - self.slot];
-        let mut block = [0; BLOCK];
-        let mut sum = 0_u32;
-        for chunk in (start..start + self.layout.slot_len).step_by(CHUNK) {
-            let mut is_blank = true;
-            for at in (chunk..chunk + CHUNK as u32).step_by(BLOCK) {
-                self.flash.read(at, &mut block).ok()?;
-                is_blank &= block == [0xff; BLOCK];
-                sum = (sum.rotate_left(5) ^ crc::checksum(&block)).wrapping_mul(0x9e37_79b1);
-            }
-            if is_blank {
-                return (chunk != start).then_some(sum);
-            }
-        }
-        Some(sum)
-    }
-
-    /// Writes a record into the page that does not have the newest one. Returns whether it is there.
     fn write_record(&mut self, record: Record, annex: Annex) -> bool {
-        let record = Record { count: self.record.count + 1, ..record };
-        let page = 1 - self.page;
-        let at = self.layout.records[page];
-        let mut bytes = [0; Record::LEN];
-        // The record comes last, so that it never counts without its annex.
-        let is_there = self.flash.erase(at, at + Self::SECTOR).is_ok()
-            && self.flash.write(at + Annex::AT, &annex.encode(record.count)).is_ok()
-            && self.flash.write(at, &record.encode_with(self.formats)).is_ok()
-            && self.flash.read(at, &mut bytes).is_ok()
-            && Record::decode(&bytes) == Some(record);
+        self.change(record, annex, F::save)
+    }
+
+    /// Stores the next record by `write`. Returns whether it is there.
+    fn change(&mut self, record: Record, annex: Annex, write: fn(&mut F, &Place, &Entry) -> bool) -> bool {
+        let (place, entry) = (self.place(), self.next_entry(record, annex));
+        let is_there = write(&mut self.flash, &place, &entry);
         if is_there {
-            (self.record, self.annex, self.page) = (record, annex, page);
+            self.adopt(&entry);
         }
         written(is_there)
     }
+
+    fn next_entry(&self, record: Record, annex: Annex) -> Entry {
+        Entry { record: Record { count: self.record.count + 1, ..record }, annex, formats: self.formats }
+    }
+
+    fn adopt(&mut self, entry: &Entry) {
+        (self.record, self.annex, self.page) = (entry.record, entry.annex, 1 - self.page);
+    }
+
+    /// The next record goes into the page that does not have the newest one.
+    fn place(&self) -> Place {
+        Place { layout: self.layout, slot: self.slot, page: 1 - self.page, has_otadata: self.has_otadata }
+    }
 }
 
-fn written(is_there: bool) -> bool {
+pub(super) fn written(is_there: bool) -> bool {
     if !is_there {
         log!(error, "the flash cannot be written");
     }

@@ -9,10 +9,25 @@ use crate::{
     report::Reset,
     serial,
     update::{
-        Layout, NewSettings, Panic, SettingsArea, choose_settings, crashes::Crashes, key_log::KeyLog,
+        Layout, NewSettings, Panic, SettingsPages, choose_settings, crashes::Crashes, key_log::KeyLog,
         settings_trial::update_keys,
     },
 };
+
+/// Where a chip has its settings, in bytes from the start of the flash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SettingsArea {
+    /// It has a second sector, so `lictor device configure` can send new ones.
+    TwoPages(SettingsPages),
+    /// They are only written by cable.
+    OnePage {
+        /// The page with the settings.
+        settings: u32,
+        /// 1,920 erased bytes that flashing the firmware does not touch, for the key of `lictor device sign -next-key`.
+        key_log: u32,
+    },
+}
 
 /// What the chip knows at the start.
 #[derive(Clone, Copy)]

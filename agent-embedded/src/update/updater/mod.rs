@@ -1,4 +1,4 @@
-//! The state machine of OTA updates on a board. It owns the flash, and has no network and no clock: its driver reads the key
+//! The state machine of OTA updates on a board. It owns the [`Storage`], and has no network and no clock: its driver reads the key
 //! that it names, and passes in the value and the uptime.
 
 mod boot;
@@ -9,14 +9,16 @@ mod settings;
 use core::time::Duration;
 
 use agent_core::wire::crypt::Key;
-pub use boot::Boot;
+#[cfg(feature = "update")]
 pub(super) use boot::read_settings;
+pub use boot::{Boot, SettingsArea};
 use ed25519_compact::sha512;
 use embedded_storage::nor_flash::NorFlash;
 
 use super::{
     CHUNK, KeyId, Layout, Metadata, Order, Panic, Protection, SettingsOrder, Status, StoreKey, TRIAL_TIMEOUT,
-    annex::Spare, crashes::Crashes, key_log::KeyLog, settings_trial::SettingsTrial, slots::Slots, verdict::Situation,
+    annex::Spare, crashes::Crashes, key_log::KeyLog, settings_trial::SettingsTrial, slots::Slots, storage::Storage,
+    verdict::Situation,
 };
 use crate::{fmt::log, provision::FORMAT, report::Reset};
 
@@ -97,7 +99,36 @@ pub struct Updater<F> {
 impl<F: NorFlash> Updater<F> {
     /// Reads the board's record.
     pub(super) fn new(flash: F, board: &'static str, layout: Layout, slot: usize, keys: [[u8; 32]; 2]) -> Self {
-        let slots = Slots::new(flash, layout, slot);
+        Updater::with_slots(Slots::new(flash, layout, slot), board, keys)
+    }
+
+    /// Handles the value of [`key`](Self::key). `None`: there is no such key.
+    pub fn on_value(&mut self, now: Duration, value: Option<&[u8]>, node: Node<'_>) -> Step {
+        let was_confirmed = self.slots.is_confirmed();
+        let step = self.obey(now, value, |updater, order| updater.on_settings_order(order, node));
+        if self.slots.is_confirmed() && !was_confirmed {
+            self.save_key();
+        }
+        step
+    }
+
+    /// Makes the record and the [`KeyLog`] agree on the key that replaces the everyday key of the settings.
+    pub(super) fn save_key(&mut self) {
+        let Some(log) = self.key_log.filter(|_| self.has_keys() && !self.is_on_trial()) else { return };
+        let ([everyday, _], key) = (self.keys, self.slots.record.key);
+        if key != [0; 32] {
+            log.note(&mut self.slots.flash, &everyday, &key);
+        } else if let Some(key) = log.replacement(&mut self.slots.flash, &everyday) {
+            self.slots.set_key(key);
+            // The replaced key must not count, even if the flash is worn out.
+            self.slots.record.key = key;
+        }
+    }
+}
+
+impl<F: Storage> Updater<F> {
+    fn with_slots(slots: Slots<F>, board: &'static str, keys: [[u8; 32]; 2]) -> Self {
+        let Slots { layout, slot, .. } = slots;
         let mut updater = Updater {
             board,
             layout,
@@ -157,7 +188,7 @@ impl<F: NorFlash> Updater<F> {
 
     /// What the board says about itself.
     pub fn metadata(&mut self) -> Metadata {
-        let format = self.max_format().min(FORMAT);
+        let format = if F::TAKES_SETTINGS { self.max_format().min(FORMAT) } else { 0 };
         let (situation, annex) = (self.situation(), self.slots.annex);
         let [everyday_key, emergency_key] = situation.current_keys().map(KeyId::of);
         let is_unreadable = !self.is_on_trial() && self.unread.is_some_and(|(_, checks)| checks >= READ_CHECKS);
@@ -236,8 +267,14 @@ impl<F: NorFlash> Updater<F> {
         }
     }
 
-    /// Handles the value of [`key`](Self::key). `None`: there is no such key.
-    pub fn on_value(&mut self, now: Duration, value: Option<&[u8]>, node: Node<'_>) -> Step {
+    /// Handles the value of [`key`](Self::key). `on_settings` gets an order for settings, and returns `None` if the board is on
+    /// trial for something else.
+    fn obey(
+        &mut self,
+        now: Duration,
+        value: Option<&[u8]>,
+        on_settings: impl FnOnce(&mut Self, SettingsOrder<'_>) -> Option<Step>,
+    ) -> Step {
         self.had_server = now;
         if self.is_comparing() {
             return self.win_comparison();
@@ -248,7 +285,7 @@ impl<F: NorFlash> Updater<F> {
         self.unread = None;
         let value = value.unwrap_or_default();
         let step = match (SettingsOrder::read(value), Order::read(value)) {
-            (Some(order), _) => self.on_settings_order(order, node),
+            (Some(order), _) => on_settings(self, order),
             (_, Some(order)) => self.on_release_order(now, &order),
             _ => None,
         };
@@ -287,19 +324,6 @@ impl<F: NorFlash> Updater<F> {
             slot: self.slot,
             record: self.slots.record,
             keys: self.keys,
-        }
-    }
-
-    /// Makes the record and the [`KeyLog`] agree on the key that replaces the everyday key of the settings.
-    pub(super) fn save_key(&mut self) {
-        let Some(log) = self.key_log.filter(|_| self.has_keys() && !self.is_on_trial()) else { return };
-        let ([everyday, _], key) = (self.keys, self.slots.record.key);
-        if key != [0; 32] {
-            log.note(&mut self.slots.flash, &everyday, &key);
-        } else if let Some(key) = log.replacement(&mut self.slots.flash, &everyday) {
-            self.slots.set_key(key);
-            // The replaced key must not count, even if the flash is worn out.
-            self.slots.record.key = key;
         }
     }
 }

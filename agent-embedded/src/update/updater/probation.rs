@@ -6,10 +6,12 @@
 
 use core::time::Duration;
 
-use embedded_storage::nor_flash::NorFlash;
-
 use super::{Step, Updater};
-use crate::{fmt::log, report::Reset, update::annex::Probation};
+use crate::{
+    fmt::log,
+    report::Reset,
+    update::{annex::Probation, storage::Storage},
+};
 
 /// A release that has a server after this uptime is never compared any more.
 const PROBATION: Duration = Duration::from_secs(3600);
@@ -20,7 +22,7 @@ pub(super) const COMPARISON: Duration = Duration::from_secs(180);
 /// Time between two looks whether there is a server.
 const LOOK: Duration = Duration::from_secs(30);
 
-impl<F: NorFlash> Updater<F> {
+impl<F: Storage> Updater<F> {
     /// Whether this is the previous release, which was started for a comparison.
     pub(super) fn is_comparing(&self) -> bool {
         matches!(self.slots.annex.probation, Probation::Comparing { .. }) && !self.slots.is_confirmed()

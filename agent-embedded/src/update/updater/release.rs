@@ -3,12 +3,11 @@
 use core::time::Duration;
 
 use ed25519_compact::sha512;
-use embedded_storage::nor_flash::NorFlash;
 
 use super::{OrderBytes, Phase, Step, Updater};
 use crate::{
     fmt::log,
-    update::{CHUNK, ImageId, Order, Refusal, Status, annex::Probation, verdict::Verdict},
+    update::{CHUNK, ImageId, Order, Refusal, Status, annex::Probation, storage::Storage, verdict::Verdict},
 };
 
 /// Timeout of one chunk. The agent repeats a read that fails every 15 to 30 s, also one that ACLs forbid.
@@ -16,7 +15,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(180);
 /// After these times, a release whose chunks were missing or damaged is loaded again.
 const BACKOFF: [Duration; 3] = [Duration::from_secs(60), Duration::from_secs(600), Duration::from_secs(3600)];
 
-impl<F: NorFlash> Updater<F> {
+impl<F: Storage> Updater<F> {
     /// `None`: the board is on trial, and the order is for something else.
     pub(super) fn on_release_order(&mut self, now: Duration, order: &Order<'_>) -> Option<Step> {
         let (release, format, bytes) = (order.ticket.release(), order.ticket.settings_format(), order.encode());
@@ -35,7 +34,6 @@ impl<F: NorFlash> Updater<F> {
                     return Some(Step::Wait);
                 }
                 log!(info, "release {} stays", release);
-                self.save_key();
                 // A release may only fail when it starts as the confirmed one. That must show while the rollout watches, and
                 // while the other slot still has the previous release. Without the count of crashes, it would not help.
                 if self.reset.is_some() { Step::Restart(None) } else { self.report(Status::Idle) }

@@ -10,8 +10,21 @@ use crate::{
         Parcel, Protection, Refusal, SETTINGS_TRIAL, SettingsOrder, SettingsPages, State, Status,
         key_log::KeyLog,
         settings_trial::{Judgement, SettingsTrial, update_keys},
+        storage::Storage,
     },
 };
+
+impl<F: Storage> Updater<F> {
+    /// Notes what the metadata says about the settings in `page`, with which the board runs.
+    pub(in crate::update) fn note_settings(&mut self, page: &[u8]) {
+        self.settings_format = format_of(page).unwrap_or_default();
+        self.protection = match MoreSettings::decode(page).is_ok_and(|more| more.require_channel) {
+            true if Settings::decode(page).is_ok_and(|it| it.is_remote()) => Some(Protection::Remote),
+            true => Some(Protection::Channel),
+            false => Settings::decode(page).is_ok_and(|it| !it.token.is_empty()).then_some(Protection::Token),
+        };
+    }
+}
 
 impl<F: NorFlash> Updater<F> {
     /// Also accepts new settings. `is_on_trial`: the board has started with the last ones, on trial.
@@ -30,16 +43,6 @@ impl<F: NorFlash> Updater<F> {
         }
         self.key_log = (F::ERASE_SIZE >= 4096).then(|| KeyLog::of(pages));
         self.save_key();
-    }
-
-    /// Notes what the metadata says about the settings in `page`, with which the board runs.
-    pub(in crate::update) fn note_settings(&mut self, page: &[u8]) {
-        self.settings_format = format_of(page).unwrap_or_default();
-        self.protection = match MoreSettings::decode(page).is_ok_and(|more| more.require_channel) {
-            true if Settings::decode(page).is_ok_and(|it| it.is_remote()) => Some(Protection::Remote),
-            true => Some(Protection::Channel),
-            false => Settings::decode(page).is_ok_and(|it| !it.token.is_empty()).then_some(Protection::Token),
-        };
     }
 
     /// `None`: the board is on trial, and the order is for something else.
