@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Most pairs of a node that has extra ones.
-const PAIRS: usize = 24;
+const PAIRS: usize = if cfg!(feature = "beside-updates") { 30 } else { 24 };
 /// Ends each key and each value.
 const END: u8 = 0;
 /// Bytes of a call that stay free, because the node's address may become longer.
@@ -32,7 +32,12 @@ type Pair<'a> = (&'a str, &'a str);
 
 /// The pairs of [`Agent::set_extra_meta`].
 #[derive(Clone, Copy)]
-pub(super) struct ExtraMeta(Text<255>);
+pub(super) struct ExtraMeta {
+    own: Text<255>,
+    /// Those of [`Agent::set_meta_of_updates`].
+    #[cfg(feature = "beside-updates")]
+    of_updates: Text<255>,
+}
 
 /// All metadata of the node.
 #[allow(clippy::large_enum_variant, reason = "there is no heap, and it lives for one call")]
@@ -53,26 +58,48 @@ impl<'a> Deref for Merged<'a> {
 }
 
 impl ExtraMeta {
-    pub const NONE: Self = ExtraMeta(Text::EMPTY);
+    pub const NONE: Self = ExtraMeta {
+        own: Text::EMPTY,
+        #[cfg(feature = "beside-updates")]
+        of_updates: Text::EMPTY,
+    };
 
+    #[cfg(not(feature = "beside-updates"))]
     fn pairs(&self) -> impl Iterator<Item = Pair<'_>> {
-        let mut rest = self.0.as_str();
-        core::iter::from_fn(move || {
-            let (key, after_key) = ascii::split_once(rest, END)?;
-            let (value, after_value) = ascii::split_once(after_key, END)?;
-            rest = after_value;
-            Some((key, value))
-        })
+        pairs_in(&self.own)
+    }
+
+    #[cfg(feature = "beside-updates")]
+    fn pairs(&self) -> impl Iterator<Item = Pair<'_>> {
+        pairs_in(&self.of_updates).chain(pairs_in(&self.own))
+    }
+
+    fn is_empty(&self) -> bool {
+        #[cfg(feature = "beside-updates")]
+        if !self.of_updates.is_empty() {
+            return false;
+        }
+        self.own.is_empty()
     }
 
     /// Returns these pairs, and those of `base` that have other keys.
     pub fn with<'a>(&'a self, base: &'a [Pair<'a>]) -> Merged<'a> {
-        if self.0.is_empty() {
+        if self.is_empty() {
             return Merged::Base(base);
         }
         let others = base.iter().copied().filter(|(key, _)| self.pairs().all(|(own, _)| own != *key));
         Merged::Both(self.pairs().chain(others).take(PAIRS).collect())
     }
+}
+
+fn pairs_in(text: &Text<255>) -> impl Iterator<Item = Pair<'_>> {
+    let mut rest = text.as_str();
+    core::iter::from_fn(move || {
+        let (key, after_key) = ascii::split_once(rest, END)?;
+        let (value, after_value) = ascii::split_once(after_key, END)?;
+        rest = after_value;
+        Some((key, value))
+    })
 }
 
 impl Agent<'_> {
@@ -83,14 +110,38 @@ impl Agent<'_> {
     /// Nothing was changed, because the pairs have more than 255 bytes, counting two more for each pair; because the node
     /// would have more than 24 pairs; or because its registration would not fit into the memory `request`.
     pub fn set_extra_meta(&mut self, now: Instant, pairs: &[(&str, &str)]) -> Result<(), CommandError> {
-        let mut extra = ExtraMeta::NONE;
+        self.replace_pairs(now, pairs, |extra| &mut extra.own)
+    }
+
+    /// Like [`Agent::set_extra_meta`], for the state of OTA updates. Neither call replaces the pairs of the other one, and the node
+    /// may have 30 pairs.
+    ///
+    /// # Errors
+    /// As for that function.
+    #[cfg(feature = "beside-updates")]
+    pub fn set_meta_of_updates(&mut self, now: Instant, pairs: &[(&str, &str)]) -> Result<(), CommandError> {
+        self.replace_pairs(now, pairs, |extra| &mut extra.of_updates)
+    }
+
+    #[inline(always)] // small boards have one caller
+    fn replace_pairs(
+        &mut self,
+        now: Instant,
+        pairs: &[Pair<'_>],
+        part: fn(&mut ExtraMeta) -> &mut Text<255>,
+    ) -> Result<(), CommandError> {
+        let mut extra = if cfg!(feature = "beside-updates") { self.extra_meta } else { ExtraMeta::NONE };
+        let new = part(&mut extra);
+        *new = Text::EMPTY;
         for text in pairs.iter().flat_map(|(key, value)| [key, value]) {
             if text.bytes().any(|byte| byte == END) {
                 return Err(CommandError::invalid("metadata contains a zero byte"));
             }
-            extra.0.push(text.as_bytes());
-            extra.0.push(&[END]);
+            new.push(text.as_bytes());
+            new.push(&[END]);
         }
+        let (is_whole, is_changed) = (new.is_whole(), new.as_str() != part(&mut self.extra_meta).as_str());
+        let count = if cfg!(feature = "beside-updates") { extra.pairs().count() } else { pairs.len() };
         let meta = extra.with(self.node.meta);
         let node = NodeSettings { meta: &meta, ..self.node };
         // These pairs matter more than the reports about the network.
@@ -111,10 +162,10 @@ impl Agent<'_> {
             );
         });
         let has_room = len + RESERVE <= self.session.memory().len();
-        if !extra.0.is_whole() || pairs.len() + self.node.meta.len() > PAIRS || !has_room {
+        if !is_whole || count + self.node.meta.len() > PAIRS || !has_room {
             return Err(CommandError::Full("request"));
         }
-        if extra.0.as_str() != self.extra_meta.0.as_str() {
+        if is_changed {
             self.extra_meta = extra;
             self.sync.on_moved(now, &mut self.local);
         }

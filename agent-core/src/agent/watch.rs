@@ -10,7 +10,7 @@
 //! A watch has a connection of its own, because a server answers the calls on one connection in order. A registration
 //! on the same connection would have to wait until the key changes. Further keys share the connection and the memory of the
 //! first one: each read waits for a shorter time, and the next one is for another key. Two keys belong to the application, and
-//! the third one to OTA updates.
+//! the third one to OTA updates. The feature `beside-updates` gives the application one more.
 //!
 //! An agent that can have only one connection polls instead: its reads do not wait, and are calls like all others. A
 //! remote agent does the same, but only reads a key again when the reply to a heartbeat says that it has changed.
@@ -52,7 +52,7 @@ const POLL: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(15);
 const LONG_KEY: &str = "a watched key has at most 128 bytes";
 /// The number of keys, and the index of the one for OTA updates.
-const KEYS: usize = 3;
+const KEYS: usize = if cfg!(feature = "beside-updates") { 4 } else { 3 };
 const UPDATES: usize = 2;
 
 /// The state of the key in the store.
@@ -88,6 +88,9 @@ pub(super) struct Watch<'m> {
     updates: Text<WATCH_KEY>,
     /// A server has refused the token for the last read of that key.
     is_denied: bool,
+    /// The application's third key; empty: none.
+    #[cfg(feature = "beside-updates")]
+    third: &'m str,
     /// What is known about each key.
     known: [Known; KEYS],
     /// The index of the key that was read last, or is being read.
@@ -113,6 +116,8 @@ impl<'m> Watch<'m> {
             second: "",
             updates: Text::EMPTY,
             is_denied: false,
+            #[cfg(feature = "beside-updates")]
+            third: "",
             known: [Known::default(); KEYS],
             turn: KEYS - 1,
             way: Way::Waits,
@@ -172,7 +177,7 @@ impl<'m> Watch<'m> {
         })
     }
 
-    /// A heartbeat has reported which keys have changed. A third key is read after each heartbeat.
+    /// A heartbeat has reported which keys have changed. Every other key is read after each heartbeat.
     pub(super) fn on_changed(&mut self, now: Instant, changed: [bool; 2]) {
         let asked = self.in_heartbeat();
         for key in 0..KEYS {
@@ -206,7 +211,13 @@ impl<'m> Watch<'m> {
     }
 
     fn name_of(&self, key: usize) -> &str {
-        [stored(self.key, self.key_len), self.second, self.updates.as_str()][key]
+        [
+            stored(self.key, self.key_len),
+            self.second,
+            self.updates.as_str(),
+            #[cfg(feature = "beside-updates")]
+            self.third,
+        ][key]
     }
 
     /// Handles the end of an answer. The next read waits for a change after `index`.
@@ -264,6 +275,21 @@ impl<'m> Agent<'m> {
         }
         self.watch.second = key;
         self.begin_watch(now, 1);
+        self.settle(now);
+        Ok(())
+    }
+
+    /// Like [`Agent::watch_second`], for one more key. A remote agent reads it after each heartbeat.
+    ///
+    /// # Errors
+    /// The agent has no memory to watch keys.
+    #[cfg(feature = "beside-updates")]
+    pub fn watch_third(&mut self, now: Instant, key: &'m str) -> Result<(), CommandError> {
+        if self.watch.key.is_empty() {
+            return Err(CommandError::Full("watch"));
+        }
+        self.watch.third = key;
+        self.begin_watch(now, KEYS - 1);
         self.settle(now);
         Ok(())
     }
@@ -381,9 +407,17 @@ impl Agent<'_> {
         } else {
             watch.due = now + if polls && !is_remote { POLL } else { PAUSE };
         }
+        #[cfg(feature = "beside-updates")]
+        let third = watch.third;
         let Watch { key, key_len, second, updates, known, turn, way, session, .. } = watch;
         let session = if polls { &mut self.session } else { session };
-        let name = [stored(key, *key_len), *second, updates.as_str()][*turn];
+        let name = [
+            stored(key, *key_len),
+            *second,
+            updates.as_str(),
+            #[cfg(feature = "beside-updates")]
+            third,
+        ][*turn];
         let us = identity(self.config, &self.node, &[], self.pool.own_address().ip());
         let (seq, buffer) = session.request_buffer();
         let mut w = Writer::new(buffer);

@@ -103,6 +103,23 @@ fn two_keys_are_watched_in_turn() {
 }
 
 #[test]
+#[cfg(feature = "beside-updates")]
+fn three_keys_are_watched_beside_that_of_updates() {
+    let mut world = World::new(true);
+    world.server.index = 5;
+    world.meet_server();
+    world.agent.command(world.now, Command::Watch { key: "a" }).unwrap();
+    world.agent.watch_second(world.now, "b").unwrap();
+    world.agent.watch_third(world.now, "c").unwrap();
+    world.agent.watch_for_updates(world.now, "d").unwrap();
+    world.run(secs(5));
+    assert_eq!(std::mem::take(&mut world.watched), vec![(None, 0); 4]);
+    world.store(Some("hello"), 7);
+    world.run(secs(30));
+    assert_eq!(world.watched, vec![(Some("hello".into()), 5); 4]);
+}
+
+#[test]
 fn the_application_cannot_replace_the_watch_for_updates() {
     let mut world = World::new(true);
     world.server.index = 5;

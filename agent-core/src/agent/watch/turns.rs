@@ -60,7 +60,13 @@ impl Watch<'_> {
 
     /// Whether a key is watched, and has to be read for that.
     fn wants(&self, key: usize) -> bool {
-        let is_watched = [self.key_len > 0, !self.second.is_empty(), !self.updates.is_empty()][key];
+        let is_watched = [
+            self.key_len > 0,
+            !self.second.is_empty(),
+            !self.updates.is_empty(),
+            #[cfg(feature = "beside-updates")]
+            !self.third.is_empty(),
+        ][key];
         is_watched && !self.known[key].is_current
     }
 }
