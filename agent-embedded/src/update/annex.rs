@@ -6,7 +6,7 @@
 //! | 64 | 4 | `lcbx` |
 //! | 68 | 4 | the count of its record |
 //! | 72 | 4 + 4 | the [`ImageId`] of each slot, or 0 |
-//! | 80 | 4 | the slot that is not confirmed: 0 unknown, 1 tried, 2 previous release, 3 crash loop, 4 lost its servers |
+//! | 80 | 4 | the slot that is not confirmed: 0 unknown, 1 tried, 2 previous release, 3 crash loop, 4 lost its servers, 5 no rollback |
 //! | 84 | 4 | for the previous release, its checksum |
 //! | 88 | 4 | the [`Probation`]: 0 over, 1 offered, 2 running, 4 comparing; one more if the new release has lost once |
 //! | 92 | 32 + 4 | zeros; CRC-32 of all before it |
@@ -29,6 +29,8 @@ pub(super) enum Spare {
     CrashLoop,
     /// A confirmed release that was rolled back because it had lost all servers.
     LostServers,
+    /// A release that has started without being on trial, and has gone back by itself. Only firmware in C has this.
+    NoRollback,
 }
 
 /// Whether the newest release is compared with the previous one if it loses all servers. `has_lost`: that one has been better once.
@@ -68,6 +70,7 @@ impl Annex {
             Spare::Previous(checksum) => (2, checksum),
             Spare::CrashLoop => (3, 0),
             Spare::LostServers => (4, 0),
+            Spare::NoRollback => (5, 0),
         };
         let probation = match self.probation {
             Probation::Over => 0,
@@ -92,6 +95,7 @@ impl Annex {
             2 => Spare::Previous(checksum),
             3 => Spare::CrashLoop,
             4 => Spare::LostServers,
+            5 => Spare::NoRollback,
             _ => Spare::Unknown,
         };
         let probation = match probation {

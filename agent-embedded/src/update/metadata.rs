@@ -33,7 +33,7 @@ pub struct Metadata {
     pub release: u32,
     /// What an update is doing.
     pub status: Status,
-    /// The newest format of settings that the firmware in both slots reads.
+    /// The newest format of settings that the firmware in both slots reads. With 0, it only takes settings by cable.
     pub settings_format: Option<u8>,
     /// What protects its calls to servers.
     pub protection: Option<Protection>,

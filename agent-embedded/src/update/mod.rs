@@ -22,6 +22,8 @@ mod format;
 #[cfg(feature = "updater")]
 mod key_log;
 mod keys;
+#[cfg(feature = "updater")]
+mod managed;
 mod metadata;
 mod order;
 #[cfg(feature = "update")]
@@ -65,7 +67,9 @@ pub use ota::{Chip, Ota, OtaMemory, Register, restart, restart_after_panic};
 #[cfg(feature = "updater")]
 pub use otadata::{OTADATA, end_otadata_trial};
 pub use panic::Panic;
-pub use product::Product;
+#[doc(hidden)]
+pub use product::keep_mark_of_c;
+pub use product::{Product, takes_updates_in_c};
 pub use record::{Layout, Record, TRIAL};
 pub use settings::{
     MAX_ORDER, NewSettings, Parcel, SETTINGS_TRIAL, SettingsOrder, SettingsPages, State, choose_settings,

@@ -52,6 +52,25 @@ impl Product {
     }
 }
 
+/// The text before the version in the mark of firmware in C that takes updates.
+const C_PREFIX: &[u8; 28] = b"lictor updates firmware in C";
+const C_VERSION: u8 = 1;
+
+/// Whether `image` is firmware in C that calls `lictor_updates`.
+pub fn takes_updates_in_c(image: &[u8]) -> bool {
+    image.windows(C_PREFIX.len() + 1).any(|bytes| bytes.strip_prefix(C_PREFIX) == Some(&[C_VERSION]))
+}
+
+/// For the library for C: the call keeps the mark of [`takes_updates_in_c`] in the image.
+pub fn keep_mark_of_c() {
+    static MARK: [u8; C_PREFIX.len() + 1] = {
+        let mut mark = [C_VERSION; C_PREFIX.len() + 1];
+        mark.split_at_mut(C_PREFIX.len()).0.copy_from_slice(C_PREFIX);
+        mark
+    };
+    core::hint::black_box(&MARK);
+}
+
 fn name_in(bytes: &[u8]) -> Option<&str> {
     let name = core::str::from_utf8(bytes).ok()?.trim_end_matches('\0');
     Product::is_valid_name(name).then_some(name)
@@ -67,6 +86,7 @@ mod tests {
         let image = b"lictor product: , code, lictor product: door\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0, data";
         assert_eq!(Product::find(image), Some("door"));
         assert_eq!(Product::find(&Product::new("a-name-of-twenty-let").0), Some("a-name-of-twenty-let"));
+        assert!(takes_updates_in_c(b"code, lictor updates firmware in C\x01, data") && !takes_updates_in_c(image));
         assert_eq!(Product::find(b"older firmware"), None);
         assert_eq!(["", "a/b", "a b", "a-name-that-is-too-long"].map(Product::is_valid_name), [false; 4]);
     }

@@ -31,6 +31,8 @@ pub enum Status {
     Unreadable,
     /// A state of later firmware.
     Unknown,
+    /// The release is downloaded, and the firmware delays the restart into it.
+    Waiting(u32),
 }
 
 /// Why a board refuses a release or settings.
@@ -64,9 +66,11 @@ pub enum Refusal {
     LacksGossipKey,
     /// A reason of later firmware.
     Unknown,
+    /// The release has started, but no reset would have rolled it back. So the board has gone back by itself.
+    CannotRollBack,
 }
 
-const REFUSALS: [(Refusal, &str); 12] = [
+const REFUSALS: [(Refusal, &str); 13] = [
     (Refusal::NotSigned, "not signed by our keys"),
     (Refusal::OtherBoard, "for another board"),
     (Refusal::NotNewer, "not newer"),
@@ -79,9 +83,11 @@ const REFUSALS: [(Refusal, &str); 12] = [
     (Refusal::OtherSlotTooOld, "other slot is too old"),
     (Refusal::EmergencyKey, "changes emergency key"),
     (Refusal::LacksGossipKey, "lacks a gossip key"),
+    (Refusal::CannotRollBack, "cannot roll back"),
 ];
 
 const LOADING: &str = "loading";
+const WAITING: &str = "waiting";
 const DAMAGED: &str = "damaged";
 const TRIAL: &str = "trial";
 const ROLLED_BACK: &str = "returned";
@@ -109,6 +115,7 @@ impl Status {
             _ if text.is_empty() => Status::Idle,
             _ if text == UNREADABLE => Status::Unreadable,
             (Ok(release), LOADING) => Status::Loading(release),
+            (Ok(release), WAITING) => Status::Waiting(release),
             (Ok(release), DAMAGED) => Status::Damaged(release),
             (Ok(release), TRIAL) => Status::Trial(release),
             (Ok(release), ROLLED_BACK) => Status::RolledBack(release),
@@ -131,6 +138,7 @@ impl fmt::Display for Status {
         match *self {
             Status::Idle => Ok(()),
             Status::Loading(release) => write!(f, "{release} {LOADING}"),
+            Status::Waiting(release) => write!(f, "{release} {WAITING}"),
             Status::Damaged(release) => write!(f, "{release} {DAMAGED}"),
             Status::Trial(release) => write!(f, "{release} {TRIAL}"),
             Status::RolledBack(release) => write!(f, "{release} {ROLLED_BACK}"),
@@ -155,6 +163,7 @@ mod tests {
         for (status, text) in [
             (Status::Idle, ""),
             (Status::Loading(17), "17 loading"),
+            (Status::Waiting(17), "17 waiting"),
             (Status::Damaged(17), "17 damaged"),
             (Status::Trial(u32::MAX), "4294967295 trial"),
             (Status::RolledBack(17), "17 returned"),
@@ -163,6 +172,7 @@ mod tests {
             (Status::Refused(17, Refusal::NotNewer), "17 refused: not newer"),
             (Status::Refused(17, Refusal::TooLong), "17 refused: too long"),
             (Status::Refused(17, Refusal::CannotReadSettings), "17 refused: cannot read settings"),
+            (Status::Refused(17, Refusal::CannotRollBack), "17 refused: cannot roll back"),
             (Status::SettingsTrial, "settings trial"),
             (Status::SettingsRolledBack, "settings returned"),
             (Status::SettingsRefused(Refusal::CableOnly), "settings refused: it takes them by cable"),

@@ -36,8 +36,8 @@ pub enum Written {
     All,
 }
 
-/// Two slots and their boot loader. Every [`NorFlash`](embedded_storage::nor_flash::NorFlash) is one. A
-/// method that returns `false` has failed.
+/// Two slots and their boot loader. Every [`NorFlash`](embedded_storage::nor_flash::NorFlash) is one, and so is
+/// [`Managed`](super::managed::Managed) for firmware in C. A method that returns `false` has failed.
 pub trait Storage {
     /// Whether new settings can come over the air.
     const TAKES_SETTINGS: bool;

@@ -3,8 +3,7 @@
 use core::{fmt::Write as _, time::Duration};
 
 use agent_core::{
-    agent::{Agent, Command, Event, SyncProblem},
-    pool::MemberStatus,
+    agent::{Agent, Command, Event},
     wire::crypt::Key,
 };
 use embassy_futures::select::{Either, select};
@@ -15,7 +14,7 @@ use heapless::{String, Vec};
 
 use super::{
     CHUNK, Layout, SettingsPages, TRIAL_TIMEOUT,
-    updater::{Node, Step, Updater},
+    updater::{Node, Step, Updater, has_server},
 };
 use crate::{Handle, Listen, fmt::log, report::BOARD};
 
@@ -219,14 +218,6 @@ pub(super) async fn drive<F: NorFlash>(
             Either::Second(()) => updater.on_time(uptime(), link.with_agent(has_server)),
         };
     }
-}
-
-fn has_server(agent: &Agent<'_>) -> bool {
-    if agent.is_remote() {
-        return agent.is_connected();
-    }
-    agent.sync_problem() != Some(SyncProblem::NoServer)
-        && agent.members().any(|member| member.is_server() && member.status == MemberStatus::Alive)
 }
 
 fn watch(link: Handle, text: &mut String<128>, key: impl core::fmt::Display) {

@@ -10,7 +10,7 @@ use crate::{
     serial,
     update::{
         Layout, NewSettings, Panic, SettingsPages, choose_settings, crashes::Crashes, key_log::KeyLog,
-        settings_trial::update_keys,
+        settings_trial::update_keys, storage::Storage,
     },
 };
 
@@ -73,25 +73,35 @@ pub(in crate::update) fn read_settings<F: NorFlash>(
     is_on_trial
 }
 
+impl<F: Storage> Updater<F> {
+    /// Counts this start. Returns whether it ends a crash loop, so that the board must restart. Its settings have this `format`.
+    pub(super) fn note_start(&mut self, reset: Reset, crash_register: u32, format: u8) -> bool {
+        self.reset = Some(reset);
+        if !self.is_on_trial() {
+            self.crashes = Crashes::at_start(crash_register, reset);
+        }
+        self.end_comparison(reset);
+        if self.crashes.is_loop() {
+            if self.slots.roll_back(format) {
+                log!(error, "crash loop: rolling back to the previous release");
+                return true;
+            }
+            log!(error, "crash loop, and the other slot has no whole release to roll back to");
+        }
+        false
+    }
+}
+
 impl<F: NorFlash> Updater<F> {
     /// Reads the record, and the settings into `page`.
     pub fn boot(mut flash: F, boot: Boot, page: &mut [u8; MAX_IMAGE]) -> (Self, Step) {
         let tries_settings = read_settings(&mut flash, boot.area, boot.trial_register, page);
         let mut updater = Updater::new(flash, boot.board, boot.layout, boot.slot, [[0; 32]; 2]);
         updater.slots.has_otadata = boot.has_otadata;
-        updater.reset = Some(boot.reset);
         updater.panic = boot.panic;
-        if !updater.is_on_trial() {
-            updater.crashes = Crashes::at_start(boot.crash_register, boot.reset);
-        }
-        updater.end_comparison(boot.reset);
         // This comes before the settings are decoded, which may be what crashes.
-        if updater.crashes.is_loop() {
-            if updater.slots.roll_back(crate::provision::format_of(page).unwrap_or_default()) {
-                log!(error, "crash loop: rolling back to the previous release");
-                return (updater, Step::Restart(None));
-            }
-            log!(error, "crash loop, and the other slot has no whole release to roll back to");
+        if updater.note_start(boot.reset, boot.crash_register, crate::provision::format_of(page).unwrap_or_default()) {
+            return (updater, Step::Restart(None));
         }
         updater.keys = update_keys(page);
         match boot.area {

@@ -2,21 +2,29 @@
 //! that it names, and passes in the value and the uptime.
 
 mod boot;
+mod managed;
 mod probation;
 mod release;
 mod settings;
 
 use core::time::Duration;
 
-use agent_core::wire::crypt::Key;
+use agent_core::{
+    agent::{Agent, SyncProblem},
+    pool::MemberStatus,
+    wire::crypt::Key,
+};
 #[cfg(feature = "update")]
 pub(super) use boot::read_settings;
 pub use boot::{Boot, SettingsArea};
 use ed25519_compact::sha512;
 use embedded_storage::nor_flash::NorFlash;
 
+pub use managed::ManagedStart;
+
+pub use super::managed::{Managed, Sdk};
 use super::{
-    CHUNK, KeyId, Layout, Metadata, Order, Panic, Protection, SettingsOrder, Status, StoreKey, TRIAL_TIMEOUT,
+    CHUNK, KeyId, Layout, Metadata, Order, Panic, Protection, Refusal, SettingsOrder, Status, StoreKey, TRIAL_TIMEOUT,
     annex::Spare, crashes::Crashes, key_log::KeyLog, settings_trial::SettingsTrial, slots::Slots, storage::Storage,
     verdict::Situation,
 };
@@ -44,6 +52,15 @@ pub enum Step {
 pub struct Node<'a> {
     pub name: &'a str,
     pub gossip_keys: &'a [Key],
+}
+
+/// Whether the agent reaches a server, for [`Updater::on_time`].
+pub fn has_server(agent: &Agent<'_>) -> bool {
+    if agent.is_remote() {
+        return agent.is_connected();
+    }
+    agent.sync_problem() != Some(SyncProblem::NoServer)
+        && agent.members().any(|member| member.is_server() && member.status == MemberStatus::Alive)
 }
 
 /// The bytes of an order for a release.
@@ -94,6 +111,8 @@ pub struct Updater<F> {
     pub is_denied: bool,
     /// The same when the last download failed.
     was_denied: bool,
+    /// Whether the firmware wants no restart now, so that no trial may begin. The driver sets it.
+    pub is_restart_delayed: bool,
 }
 
 impl<F: NorFlash> Updater<F> {
@@ -150,13 +169,14 @@ impl<F: Storage> Updater<F> {
             had_server: Duration::ZERO,
             is_denied: false,
             was_denied: false,
+            is_restart_delayed: false,
             slots,
         };
         let releases = updater.slots.record.releases;
         if updater.is_on_trial() {
             updater.status = Status::Trial(releases[slot]);
-        } else if updater.slots.annex.spare == Spare::Tried {
-            updater.status = Status::RolledBack(releases[1 - slot]);
+        } else if matches!(updater.slots.annex.spare, Spare::Tried | Spare::NoRollback) {
+            updater.status = updater.after_trial(releases[1 - slot]);
         }
         updater
     }
@@ -263,6 +283,7 @@ impl<F: Storage> Updater<F> {
         match self.phase {
             Phase::Loading { timeout, .. } if now >= timeout => self.on_chunk(now, None),
             Phase::Backoff { order, failures, retry: Some(retry) } if now >= retry => self.load(now, order, failures),
+            Phase::Loaded { .. } if !self.is_restart_delayed => self.end_waiting(now),
             _ => Step::Wait,
         }
     }
@@ -299,10 +320,18 @@ impl<F: Storage> Updater<F> {
             log!(warn, "the order for this trial was withdrawn: rolling back");
             return Step::Restart(None);
         }
-        if matches!(self.status, Status::Loading(_)) {
+        if matches!(self.status, Status::Loading(_) | Status::Waiting(_)) {
             self.status = Status::Idle;
         }
         Step::Wait
+    }
+
+    /// What the board says about the release that it has tried last.
+    fn after_trial(&self, release: u32) -> Status {
+        match self.slots.annex.spare {
+            Spare::NoRollback => Status::Refused(release, Refusal::CannotRollBack),
+            _ => Status::RolledBack(release),
+        }
     }
 
     /// Ends the work on an order.

@@ -44,7 +44,7 @@ impl<F: Storage> Updater<F> {
 
     /// Ends the probation or begins a comparison, if that is due.
     pub(super) fn check_probation(&mut self, now: Duration) -> Option<Step> {
-        let has_lost = self.probation()?;
+        let has_lost = self.probation().filter(|_| !self.is_restart_delayed)?;
         if now >= self.had_server + LOST {
             if let Some(register) = self.slots.begin_comparison(self.settings_format, has_lost) {
                 log!(warn, "no server answers this release: trying the previous one");

@@ -26,7 +26,7 @@ impl<F: Storage> Updater<F> {
         Some(match (self.situation().judge(order), &self.phase) {
             (Verdict::Nothing, _) if self.is_on_trial() => Step::Wait,
             (Verdict::Nothing, _) => self.report(Status::Idle),
-            (Verdict::Returned, _) => self.report(Status::RolledBack(release)),
+            (Verdict::Returned, _) => self.report(self.after_trial(release)),
             (Verdict::Refused(why), _) => self.report(Status::Refused(release, why)),
             (Verdict::Keep(next_key), _) => {
                 // If the flash is worn out, the trial ends without a confirmation.
@@ -36,10 +36,15 @@ impl<F: Storage> Updater<F> {
                 log!(info, "release {} stays", release);
                 // A release may only fail when it starts as the confirmed one. That must show while the rollout watches, and
                 // while the other slot still has the previous release. Without the count of crashes, it would not help.
-                if self.reset.is_some() { Step::Restart(None) } else { self.report(Status::Idle) }
+                let step = self.report(Status::Idle);
+                if self.reset.is_some() { Step::Restart(None) } else { step }
             }
             (Verdict::Try, _) if format < self.settings_format => {
                 self.report(Status::Refused(release, Refusal::CannotReadSettings))
+            }
+            (Verdict::Try, Phase::Loaded { order: loaded }) if *loaded == bytes && self.is_restart_delayed => {
+                self.status = Status::Waiting(release);
+                Step::Wait
             }
             (Verdict::Try, Phase::Loaded { order: loaded }) if *loaded == bytes => {
                 self.slots.end_loading(format);
@@ -56,6 +61,13 @@ impl<F: Storage> Updater<F> {
             (Verdict::Try, Phase::Backoff { order: failed, .. }) if *failed == bytes => Step::Wait,
             (Verdict::Try, _) => self.load(now, bytes, 0),
         })
+    }
+
+    /// Reads the order again if the release has only waited for the firmware.
+    pub(super) fn end_waiting(&mut self, now: Duration) -> Step {
+        let Status::Waiting(release) = self.status else { return Step::Wait };
+        self.status = Status::Loading(release);
+        self.listen(now)
     }
 
     /// Begins a download, after so many `failures` with this order.
