@@ -4,7 +4,7 @@
 #     add_subdirectory(lictor-c)
 #     target_link_libraries(firmware PRIVATE lictor)
 #
-# The target lictor_quiet takes less flash, and only logs wrong calls and its own errors.
+# The target lictor_quiet takes less flash, and only logs wrong calls and its own errors. lictor_ota adds OTA updates.
 # As a project of its own, this file builds the example for Linux.
 cmake_minimum_required(VERSION 3.16)
 
@@ -45,7 +45,7 @@ endif()
 message(STATUS "Lictor: port ${LICTOR_PORT}, library for ${LICTOR_PROCESSOR}")
 
 # The port is compiled as a part of the firmware, because it needs the firmware's flags, lwipopts.h and FreeRTOSConfig.h.
-foreach(name lictor lictor_quiet)
+foreach(name lictor lictor_quiet lictor_ota)
     add_library(${name} INTERFACE)
     target_include_directories(${name} INTERFACE "${CMAKE_CURRENT_SOURCE_DIR}/include")
     target_link_libraries(${name} INTERFACE "${libraries}/${LICTOR_PROCESSOR}/lib${name}.a")

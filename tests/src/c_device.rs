@@ -37,7 +37,7 @@ pub fn source(name: &str) -> PathBuf {
     root().join("tests/c").join(name)
 }
 
-/// Checks that `library` exports exactly the functions of `lictor.h`, and that it needs exactly those of `lictor_port.h`,
+/// Checks that `library` exports exactly the functions of its header, and that it needs exactly those of `lictor_port.h`,
 /// besides copies of memory and the compiler's helpers for integers. `tools` begins the names of its binutils.
 ///
 /// # Errors
@@ -68,7 +68,8 @@ pub fn check_symbols(archive: &Path, library: &Path, tools: &str) -> Result<()> 
         let names = output(nm.args(["--extern-only", "--format=just-symbols", which]).arg(library))?;
         Ok(names.lines().filter(|line| !line.is_empty() && !line.ends_with(':')).map(str::to_owned).collect())
     };
-    let (api, exported) = (declared("lictor.h")?, symbols("--defined-only")?);
+    let header = if library.ends_with("liblictor_ota.a") { "lictor_ota.h" } else { "lictor.h" };
+    let (api, exported) = (declared(header)?, symbols("--defined-only")?);
     wait::check(exported == api, || format!("{} exports {exported:?}, but the header has {api:?}", library.display()))?;
     let (port, mut needed) = (&declared("lictor_port.h")? - &api, symbols("--undefined-only")?);
     needed.retain(|name| !LIBC.contains(&name.as_str()) && !HELPERS.iter().any(|start| name.starts_with(start)));

@@ -41,12 +41,19 @@ impl Project {
     /// # Errors
     /// The library cannot be built.
     pub fn new(page: &str, processor: Option<&str>) -> Result<Self> {
+        Self::with_libraries("--c-for", page, processor)
+    }
+
+    /// The same with the library for OTA updates too.
+    pub fn with_updates(page: &str, processor: Option<&str>) -> Result<Self> {
+        Self::with_libraries("--c-ota-for", page, processor)
+    }
+
+    fn with_libraries(flag: &str, page: &str, processor: Option<&str>) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let host = format!("linux-{}", env::consts::ARCH);
         let mut build = xtask::command();
-        output(
-            build.args(["firmware", "build", "--c-for", processor.unwrap_or(&host)]).arg(folder.path().join(ARCHIVE)),
-        )?;
+        output(build.args(["firmware", "build", flag, processor.unwrap_or(&host)]).arg(folder.path().join(ARCHIVE)))?;
         Ok(Project { folder, blocks: blocks(&fs::read_to_string(root().join("docs").join(page))?) })
     }
 

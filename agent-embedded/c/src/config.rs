@@ -46,7 +46,7 @@ pub struct Config {
     checks: u8,
     require_channel: u8,
     low_bandwidth: u8,
-    reset: u8,
+    pub reset: u8,
     heartbeat: u16,
 }
 
@@ -69,10 +69,23 @@ pub struct Plan<'a> {
     /// It counts the library's own check too.
     pub checks: usize,
     has_update_keys: bool,
+    /// The firmware has named another board than its product.
+    #[cfg(feature = "ota")]
+    has_other_board: bool,
     has_second_wifi: bool,
 }
 
 impl Config {
+    /// The page of settings, or nothing.
+    ///
+    /// # Safety
+    /// The pointers are as `lictor.h` says.
+    #[cfg(feature = "ota")]
+    pub unsafe fn page(&self) -> Result<&[u8]> {
+        // SAFETY: the caller's promise.
+        unsafe { region(self.settings, self.settings_size, "settings") }
+    }
+
     /// `key` gets the bytes of the gossip key.
     ///
     /// # Safety
@@ -125,11 +138,15 @@ impl Config {
             return Err(invalid("the device needs a name or a mac"));
         }
         let (board, firmware) = (or(text(self.board, "board")?, "c"), text(self.firmware, "firmware")?);
+        #[cfg(feature = "ota")]
+        let board = crate::ota::product().unwrap_or(board);
         if [board, firmware, settings.datacenter].iter().any(|label| label.len() > LABEL) {
             return Err(invalid("board, firmware and datacenter have at most 64 bytes each"));
         }
         Ok(Plan {
             has_update_keys: !more.update_keys.is_empty(),
+            #[cfg(feature = "ota")]
+            has_other_board: ![board, ""].contains(&text(self.board, "board")?),
             has_second_wifi: !more.second_wifi.name.is_empty(),
             settings,
             require_channel,
@@ -158,8 +175,16 @@ impl Plan<'_> {
             logging::warn(&["the second Wi-Fi network has no effect in this firmware"]);
         }
         // An update key is no mistake, because new boards get that of their cluster by default.
-        if self.has_update_keys {
-            logging::info(&["the update keys in the settings are unused: the library has no OTA updates"]);
+        #[cfg(feature = "ota")]
+        let takes_updates = crate::ota::product().is_some();
+        #[cfg(not(feature = "ota"))]
+        let takes_updates = false;
+        if self.has_update_keys && !takes_updates {
+            logging::info(&["the update keys in the settings are unused: the firmware has no OTA updates"]);
+        }
+        #[cfg(feature = "ota")]
+        if self.has_other_board {
+            logging::warn(&["board in lictor_config has no effect: with OTA updates, it is the product ", self.board]);
         }
         if self.settings.seeds.is_empty() {
             logging::warn(&["join is empty: the device waits until another member joins it"]);
@@ -215,7 +240,7 @@ fn address(text: &str) -> Result<Option<Ipv4Addr>> {
     Ok(Some(address).filter(|ip| !ip.is_unspecified()))
 }
 
-fn reason(code: u8) -> Result<StartReason<'static>> {
+pub fn reason(code: u8) -> Result<StartReason<'static>> {
     const ALL: [Reset; 6] =
         [Reset::Unknown, Reset::PowerOn, Reset::Pin, Reset::BrownOut, Reset::Watchdog, Reset::Software];
     match (code, ALL.get(usize::from(code))) {

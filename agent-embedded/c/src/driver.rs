@@ -12,6 +12,8 @@ use agent_core::{
 use agent_embedded::{recovery::Action, report::StartReason, resolver::Need};
 use heapless::Vec;
 
+#[cfg(feature = "ota")]
+use crate::ota;
 use crate::{
     board_check::BoardCheck,
     control::{IdentifyFn, RestartFn},
@@ -23,7 +25,7 @@ use crate::{
     shared::{Callback, CheckFn, Shared},
     store::Store,
     stream::Stream,
-    watches::ValueFn,
+    watches::{self, ValueFn},
 };
 
 /// Three connections of gossip, one for calls, one for the watch, and one for checks.
@@ -34,8 +36,8 @@ const SOCKETS: usize = 3 + STREAMS;
 pub const BOARD_KEY: u32 = u32::MAX;
 /// Time between two looks at the network's address.
 const FOLLOW: Duration = Duration::from_secs(1);
-/// The longest wait. The port's clock must be read before it wraps around.
-const LONGEST_WAIT: Duration = Duration::from_secs(60);
+/// The longest wait. The port's clock must be read before it wraps around, and updates look at the time every second.
+const LONGEST_WAIT: Duration = Duration::from_secs(if cfg!(feature = "ota") { 1 } else { 60 });
 
 /// What only the task in `lictor_poll` uses.
 pub struct Poller {
@@ -96,6 +98,15 @@ impl Poller {
     pub fn work(&mut self, shared: &mut Shared, budget: &mut u8) -> Next {
         let now = shared.clock.now();
         self.follow(shared.agent, now);
+        #[cfg(feature = "ota")]
+        // SAFETY: the lock is held.
+        unsafe {
+            if let Some(restart) = ota::work(shared.agent, now) {
+                return Next::Restart(restart);
+            }
+            // A restart would roll the release back.
+            shared.agent.allow_restart(shared.restart.is_some() && !ota::is_on_trial());
+        }
         shared.agent.handle_timeout(now);
         // The caller comes back after each callback.
         let Some(left) = budget.checked_sub(1) else { return Next::Wait(0) };
@@ -254,8 +265,16 @@ impl Poller {
                     // It is a probe in the page of settings.
                     _ => agent.handle_check(now, id, Health::Critical, "the firmware has no lictor_check with this ID"),
                 },
+                #[cfg(feature = "ota")]
+                // SAFETY: the lock is held.
+                Output::Event(Event::Watched { key, value, octets })
+                    if unsafe { ota::on_value(key, value, octets) } =>
+                {
+                    // That has taken long, and a driver without interrupts must now get its turn at the network.
+                    return Err(Next::Wait(0));
+                }
                 Output::Event(Event::Watched { key, value, octets }) => match (value, shared.watches.on_value(key)) {
-                    (Some(value), _) if value.len() < octets as usize => {
+                    (Some(_), _) if octets as usize > watches::VALUE => {
                         logging::error(&["the value of ", key, " has more than 512 bytes, and is ignored"]);
                     }
                     (_, Some(watcher)) => return Err(Next::Value(value.map(|value| self.keep(value)), watcher)),

@@ -21,6 +21,8 @@ mod memory;
 mod meta;
 mod names;
 mod network;
+#[cfg(feature = "ota")]
+mod ota;
 mod poll;
 mod port;
 mod recovery;

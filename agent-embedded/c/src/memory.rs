@@ -25,9 +25,13 @@ use crate::{
     stream::Stream,
 };
 
+/// With updates, the memory for watched keys is static. Its bytes go to their metadata, in the agent and in its calls.
+const WATCH: usize = if cfg!(feature = "ota") { 0 } else { 128 + crate::watches::VALUE };
+const REQUEST: usize = if cfg!(feature = "ota") { 1280 + 320 } else { 1280 };
+
 agent_core::lictor_memory! {
     /// The regions of the agent whose size is the same for all firmware.
-    pub struct Fixed { members: 0, services: 0, checks: 0, connections: 3, queries: 2, names: 0, watch: 128 + 512 }
+    pub struct Fixed { members: 0, services: 0, checks: 0, connections: 3, queries: 2, names: 0, request: REQUEST, watch: WATCH }
 }
 
 /// Places for everything whose size is the same for all firmware.
@@ -146,6 +150,11 @@ impl Lent {
         regions.pool.members = self.table(self.members, || MemberSlot::EMPTY);
         regions.pool.index = self.table((2 * self.members).next_power_of_two(), || 0);
         regions.pool.text = self.table(self.members * MEMBER_TEXT, || 0);
+        #[cfg(feature = "ota")]
+        // SAFETY: only the start of an agent lends memory.
+        unsafe {
+            crate::ota::add_memory(&mut regions);
+        }
         regions
     }
 

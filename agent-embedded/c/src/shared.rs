@@ -90,6 +90,18 @@ pub fn take_poller() -> Result<&'static mut Poller> {
     poller.ok_or_else(|| Error::Invalid.log(&["lictor_poll: a callback or a second task must not call it"]))
 }
 
+/// Runs `work` with the lock, and with the log. `None`: an agent runs.
+#[cfg(feature = "ota")]
+pub fn before_start<R>(work: impl FnOnce() -> R) -> Option<R> {
+    locked(|phase| {
+        matches!(phase, Phase::Stopped).then(|| {
+            // SAFETY: only an agent and the updates log through the facade, and both hold the lock for that.
+            unsafe { crate::logging::facade::install() };
+            work()
+        })
+    })
+}
+
 /// Runs `start` without the lock, unless there is an agent already. Then shares its result, and saves the state.
 pub fn launch(start: impl FnOnce() -> Result<&'static mut Shared>) -> Result<()> {
     locked(|phase| {

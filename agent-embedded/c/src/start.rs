@@ -53,6 +53,8 @@ pub unsafe fn start(config: &Config, memory: &'static mut [MaybeUninit<u8>]) -> 
     // Firmware calls again until the network is up, so this is not logged.
     let Some(own) = fixed_address.or_else(port::address) else {
         Network::lock(Network::wait_for_address);
+        #[cfg(feature = "ota")]
+        crate::ota::wait_for_address();
         return Err(Error::Again);
     };
 
@@ -88,6 +90,8 @@ pub unsafe fn start(config: &Config, memory: &'static mut [MaybeUninit<u8>]) -> 
     if plan.save.is_some() {
         agent.hold_keys();
     }
+    #[cfg(feature = "ota")]
+    crate::ota::attach(agent);
     Ok(make_driver(driver, agent, store, sockets, fixed_address.is_none().then_some(own), plan, &mut lent))
 }
 

@@ -17,6 +17,8 @@ pub type ValueFn = unsafe extern "C" fn(*const c_char, usize, *mut c_void);
 const WATCHES: usize = 3;
 /// Bytes of the longest key.
 const KEY: usize = 128;
+/// Bytes of the longest value.
+pub const VALUE: usize = 512;
 
 /// The texts of the keys, one of which the agent borrows. They are not in the lent memory, because `LICTOR_MEMORY` of
 /// released headers has no room for them. The port's lock guards them.
@@ -65,8 +67,11 @@ fn tell_agent(shared: &mut Shared, index: usize, key: &'static str) -> Result<()
     let now = shared.clock.now();
     let done = match index {
         0 => shared.agent.command(now, Command::Watch { key }).map(drop),
-        // The library has no OTA updates, so their place is free. A heartbeat asks about it, and about the first key.
+        // Without OTA updates, their place is free. A heartbeat asks about it, and about the first key.
+        #[cfg(not(feature = "ota"))]
         1 => shared.agent.watch_for_updates(now, key),
+        #[cfg(feature = "ota")]
+        2 => shared.agent.watch_third(now, key),
         _ => shared.agent.watch_second(now, key),
     };
     done.map_err(|why| Error::of_command(key, why))

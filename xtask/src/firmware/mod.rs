@@ -40,6 +40,7 @@ Usage: cargo xtask firmware <action>
                    `--xiao`: for esp32-c6, with the antenna of a XIAO ESP32-C6;
                    `--c`: the library for C, only for this machine, into a folder like its archive;
                    `--c-for PROCESSOR FOLDER`: the same for one processor of the archive, such as cortex-m0, into FOLDER;
+                   `--c-ota-for PROCESSOR FOLDER`: the same, with the library for OTA updates too;
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder
   check            type-check the firmware of the boards that QEMU does not run, as CI does
   run [OPTIONS]    start one board under QEMU and show its log; `run --help` lists the options, `--board BOARD` is one
@@ -130,9 +131,11 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
                         println!("{}", c_library::build_for_host()?.display());
                         return Ok(());
                     }
-                    Long("c-for") => {
+                    Long(flag @ ("c-for" | "c-ota-for")) => {
+                        let count = if flag == "c-for" { 1 } else { 2 };
+                        let variants = &[c_library::USUAL, c_library::OTA][..count];
                         let processor = args.value()?.string()?;
-                        return c_library::build_into(&processor, args.value()?.as_ref());
+                        return c_library::build_into(&processor, variants, args.value()?.as_ref());
                     }
                     Long("smallest") => features = runnable_product,
                     Long("tiny") => features = |_| Ok(TINY.into()),
@@ -384,6 +387,11 @@ fn shorten_paths_of_libraries(build: &mut Command, target: &str) {
     flags.push("--remap-path-scope=macro".to_owned());
     // A list of strings in JSON is also TOML.
     build.args(["--config", &format!("target.{target}.rustflags={}", serde_json::Value::from(flags))]);
+}
+
+/// Builds the boot loader of the RP2040, and returns the path of its bytes.
+pub fn boot_loader_of_rp2040() -> Result<PathBuf> {
+    boot_loader(BOOT.1, "")
 }
 
 /// Builds the boot loader for a chip, and returns the path of its bytes.

@@ -8,6 +8,7 @@ use std::{
 
 use super::{c_manual, copy, gzip, licences, new_folder, remove_folder, tar, write};
 use crate::{
+    firmware,
     packages::{self, Package},
     shell::{self, Result, root, step, step_quietly},
     toolchain::{LINKER_PASSES, SIZE_OPTIONS, SMALLEST, Toolchain, linker_options},
@@ -21,9 +22,14 @@ const FOLDER: &str = "target/c";
 const COMPONENT: &str = "esp-idf/lictor";
 /// The processor of that component.
 const RISCV: &str = "rv32imc";
+/// The processor of the component for the Pico SDK. Its folder also has the boot loader.
+const PICO: &str = "cortex-m0";
 
 /// The name of each library, and the features of its crate.
-const VARIANTS: [(&str, &str); 2] = [("lictor", "log"), ("lictor_quiet", "")];
+pub type Variant = (&'static str, &'static str);
+pub const USUAL: Variant = ("lictor", "log");
+pub const QUIET: Variant = ("lictor_quiet", "");
+pub const OTA: Variant = ("lictor_ota", "ota");
 
 /// The smallest forms of the ciphers, also on Linux, so that its tests run the code of boards.
 const SOFT_CIPHERS: [&str; 3] = ["--cfg=aes_compact", "--cfg=aes_force_soft", "--cfg=polyval_force_soft"];
@@ -63,18 +69,23 @@ pub fn pack(version: &str, folder: &Path) -> Result<()> {
     copy_sources(&files)?;
     let processors = processors()?;
     for processor in &processors {
-        VARIANTS.into_iter().try_for_each(|variant| build(processor, variant, &files))?;
+        [USUAL, QUIET, OTA].into_iter().try_for_each(|variant| build(processor, variant, &files))?;
     }
     c_manual::write_pages(&files)?;
     ["LICENSE-APACHE", "LICENSE-MIT"].iter().try_for_each(|file| copy(&root().join(file), &files))?;
-    write(&files.join("THIRD-PARTY-LICENSES"), &licences::texts_of(&manifest(), "agent-c", &processors[0].target)?)?;
+    let boot_loader = root().join("boards/boot/Cargo.toml");
+    let programs = [(&*manifest(), "agent-c"), (&boot_loader, "boot")];
+    write(
+        &files.join("THIRD-PARTY-LICENSES"),
+        &licences::texts_of(&programs, &["--all-features"], &processors[0].target)?,
+    )?;
     let archive = folder.join(format!("{name}.tar"));
     step_quietly("archive of the library for C", tar(&archive, folder).arg(&name))?;
     gzip(&archive)?;
     remove_folder(&files)
 }
 
-/// Builds only the library with log lines for this machine, and returns a folder that looks like the archive.
+/// Builds only the libraries with log lines for this machine, and returns a folder that looks like the archive.
 ///
 /// # Errors
 /// As for [`pack`].
@@ -82,23 +93,24 @@ pub fn build_for_host() -> Result<PathBuf> {
     let files = root().join(FOLDER).join("host");
     new_folder(&files)?;
     copy_sources(&files)?;
-    build(&host()?, VARIANTS[0], &files)?;
+    let host = host()?;
+    [USUAL, OTA].into_iter().try_for_each(|variant| build(&host, variant, &files))?;
     Ok(files)
 }
 
-/// Adds the sources to `folder`, and only the library with log lines for the processor `name`. With that processor, the folder
+/// Adds the sources to `folder`, and only these libraries for the processor `name`. With that processor, the folder
 /// then works like the unpacked archive.
 ///
 /// # Errors
 /// There is no such processor, or as for [`pack`].
-pub fn build_into(name: &str, folder: &Path) -> Result<()> {
+pub fn build_into(name: &str, variants: &[Variant], folder: &Path) -> Result<()> {
     let processors = processors()?;
     let names = processors.each_ref().map(|processor| &*processor.name).join(", ");
     let processor = processors.iter().find(|processor| processor.name == name);
     let processor = processor.ok_or_else(|| format!("there is no processor {name:?}, only {names}"))?;
     let files = std::path::absolute(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     copy_sources(&files)?;
-    build(processor, VARIANTS[0], &files)
+    variants.iter().try_for_each(|variant| build(processor, *variant, &files))
 }
 
 /// The manifest of the crate.
@@ -106,12 +118,12 @@ pub fn manifest() -> PathBuf {
     root().join(CRATE).join("Cargo.toml")
 }
 
-/// The command that runs cargo's `clippy` or `check` for this machine, with log lines or without.
+/// The command that runs cargo's `clippy` or `check` for one library of this machine.
 ///
 /// # Errors
 /// When the compiler does not say which machine this is.
-pub fn check(subcommand: &str, has_log: bool) -> Result<Command> {
-    let mut check = cargo(subcommand, &host()?.target, VARIANTS[usize::from(!has_log)].1)?;
+pub fn check(subcommand: &str, (_, features): Variant) -> Result<Command> {
+    let mut check = cargo(subcommand, &host()?.target, features)?;
     // It runs with low priority, so a build must never have to wait for its folder.
     check.env("CARGO_TARGET_DIR", root().join(FOLDER).join("lints"));
     Ok(check)
@@ -121,7 +133,7 @@ fn processors() -> Result<[Processor; 4]> {
     let arm = Package { name: "binutils-arm-none-eabi", provides: "arm-none-eabi-objcopy" };
     let riscv = Package { name: "binutils-riscv64-unknown-elf", provides: "riscv64-unknown-elf-objcopy" };
     Ok([
-        Processor { name: "cortex-m0".into(), target: "thumbv6m-none-eabi".into(), tools: ("arm-none-eabi-", arm) },
+        Processor { name: PICO.into(), target: "thumbv6m-none-eabi".into(), tools: ("arm-none-eabi-", arm) },
         // The first one runs there too, but takes 10 KB more, and several times as long for the channel's handshake.
         Processor { name: "cortex-m3".into(), target: "thumbv7m-none-eabi".into(), tools: ("arm-none-eabi-", arm) },
         Processor {
@@ -206,7 +218,7 @@ fn compile_bitcode(object: &Path) -> Result<()> {
 ///
 /// Cargo's own archive also has Rust's copies of `memcpy` and of the compiler's helpers, which would silently replace those
 /// of the firmware. So only the object with our code is taken from it, and all symbols but `lictor_*` are made local.
-fn build(processor: &Processor, (name, features): (&str, &str), files: &Path) -> Result<()> {
+fn build(processor: &Processor, (name, features): Variant, files: &Path) -> Result<()> {
     let Processor { target, tools: (prefix, package), .. } = processor;
     packages::ensure(&[*package])?;
     // All variants pass through one file, so a second task must not build another one in between.
@@ -247,6 +259,11 @@ fn build(processor: &Processor, (name, features): (&str, &str), files: &Path) ->
     step_quietly("its archive", tool("ar").args(["rcsD", &format!("lib{name}.a"), "lictor.o"]))?;
     let removed = [object, "lictor.o"].iter().try_for_each(|file| fs::remove_file(folder.join(file)));
     removed.map_err(|error| format!("cannot clean {}: {error}", folder.display()))?;
+    if (&*processor.name, (name, features)) == (PICO, OTA) {
+        let boot_loader = firmware::boot_loader_of_rp2040()?;
+        fs::copy(&boot_loader, folder.join("boot-rp2040.bin"))
+            .map_err(|error| format!("cannot copy {}: {error}", boot_loader.display()))?;
+    }
     if processor.name == RISCV {
         copy_all(&[&folder.join(format!("lib{name}.a")).to_string_lossy()], &files.join(COMPONENT).join("lib"))?;
     }

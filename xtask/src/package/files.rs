@@ -46,7 +46,7 @@ impl Common {
         let licences = files.join(DOCUMENTS).join("licences-of-dependencies");
         let target = PROCESSORS[0].target;
         let (own, decoder) =
-            (licences::texts(target)?, licences::texts_of(&root().join("Cargo.toml"), "agent-log", target)?);
+            (licences::texts(target)?, licences::texts_of(&[(&root().join("Cargo.toml"), "agent-log")], &[], target)?);
         write(&licences, &format!("{own}\n---- {DECODER} ----\n\n{decoder}"))?;
         gzip(&licences)?;
         let units = root().join("packaging");

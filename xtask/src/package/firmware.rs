@@ -17,7 +17,7 @@ pub fn pack(boards: &[String], version: &str, folder: &Path) -> Result<()> {
     new_folder(&files)?;
     let mut texts = String::new();
     for (board, manifest, target) in firmware::collect(boards, &files.join(PLACE))? {
-        texts += &format!("---- {board} ----\n\n{}\n", licences::texts_of(&manifest, board, target)?);
+        texts += &format!("---- {board} ----\n\n{}\n", licences::texts_of(&[(&manifest, board)], &[], target)?);
     }
     let documents = files.join("usr/share/doc/lictor-firmware");
     copy(&root().join("packaging/deb/copyright"), &documents)?;

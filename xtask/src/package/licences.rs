@@ -13,24 +13,35 @@ use crate::shell::{self, Result, cargo};
 /// The beginnings of the names of files with licences and notices.
 const NAMES: [&str; 4] = ["LICENSE", "LICENCE", "COPYING", "NOTICE"];
 
+/// The crates by the texts of their licences.
+type Crates = BTreeMap<String, BTreeSet<String>>;
+
 /// Returns the texts, each with the crates to which it belongs.
 ///
 /// # Errors
 /// When cargo does not know the crates.
 pub fn texts(target: &str) -> Result<String> {
-    texts_of(&shell::root().join("Cargo.toml"), "agent-std", target)
+    texts_of(&[(&shell::root().join("Cargo.toml"), "agent-std")], &[], target)
 }
 
-/// The same for the crate `name` in the workspace of `manifest`.
+/// The same for several `programs`, each of which is a manifest and the name of a crate in its workspace. `flags` select features.
 ///
 /// # Errors
 /// When cargo does not know the crates.
-pub fn texts_of(manifest: &Path, name: &str, target: &str) -> Result<String> {
+pub fn texts_of(programs: &[(&Path, &str)], flags: &[&str], target: &str) -> Result<String> {
+    let mut crates = Crates::new();
+    programs.iter().try_for_each(|program| add_texts(&mut crates, *program, flags, target))?;
+    let one = |(text, names): (String, BTreeSet<String>)| {
+        format!("{}\n\n{text}\n", names.into_iter().collect::<Vec<_>>().join(", "))
+    };
+    Ok(crates.into_iter().map(one).collect::<Vec<_>>().join("\n----\n\n"))
+}
+
+fn add_texts(crates: &mut Crates, (manifest, name): (&Path, &str), flags: &[&str], target: &str) -> Result<()> {
     let mut metadata = cargo(&["metadata", "--locked", "--format-version=1", "--filter-platform", target]);
-    let all = shell::output(metadata.arg("--manifest-path").arg(manifest));
+    let all = shell::output(metadata.args(flags).arg("--manifest-path").arg(manifest));
     let all = all.ok_or("`cargo metadata` failed")?;
     let all: Value = serde_json::from_str(&all).map_err(|error| format!("`cargo metadata`: {error}"))?;
-    let mut crates: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let packages = list(&all["packages"]);
     let program = packages.iter().find(|package| package["name"] == name).ok_or(format!("there is no {name}"))?;
     let ids = linked_with(text(&program["id"]), &all["resolve"]["nodes"]);
@@ -46,10 +57,7 @@ pub fn texts_of(manifest: &Path, name: &str, target: &str) -> Result<String> {
             }
         }
     }
-    let one = |(text, names): (String, BTreeSet<String>)| {
-        format!("{}\n\n{text}\n", names.into_iter().collect::<Vec<_>>().join(", "))
-    };
-    Ok(crates.into_iter().map(one).collect::<Vec<_>>().join("\n----\n\n"))
+    Ok(())
 }
 
 /// The IDs of a program and everything that it is linked with.

@@ -77,9 +77,10 @@ pub const MODULES: &[Module] = &[
     Module { name: "boot_loader", area: Boards, seconds: 200, alone: false, long: true },
     // Building its firmware takes minutes, and so do its updates.
     Module { name: "board_updates", area: Boards, seconds: 1800, alone: false, long: true },
-    // It builds eight libraries and six firmwares.
+    // It builds twelve libraries and six firmwares.
     Module { name: "c_archive", area: Boards, seconds: 600, alone: false, long: true },
     module("c_library", Boards, 55),
+    module("c_updates", Boards, 90),
     // It downloads published clients, and runs the tests of one of them.
     Module { name: "clients", area: Cli, seconds: 200, alone: false, long: true },
     module("consul_command", Cli, 35),

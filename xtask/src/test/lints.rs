@@ -62,7 +62,7 @@ fn run_on_host(is_whole_run: bool) -> Result<()> {
     ends.push(quietly("examples in the docs", all(&["test", "--doc", "--quiet"]).args(LONG)));
     // With these packages, cargo reuses the crates that it has built for the cross-crate tests.
     ends.push(quietly("tests of the decoder", cargo(&["test", "--locked", "--quiet"]).args(build::HELPERS)));
-    ends.push(library_for_c("lints of the library for C", true));
+    ends.push(library_for_c("lints of the library for C", c_library::OTA));
     ends.push(deny::licences());
     ends.push(types());
     ends.push(python::check());
@@ -86,13 +86,13 @@ pub fn run_all() -> Result<()> {
         quietly("docs", &mut docs),
         quietly("lints of the reader of boards' logs", &mut strictness::lint(&["--package", "agent-log"])),
         quietly("lints of the client for small machines", &mut strictness::lint(&client)),
-        library_for_c("lints of the library for C without log lines", false),
+        library_for_c("lints of the library for C without log lines", c_library::QUIET),
         firmware::check_untested(true),
     ])
 }
 
-fn library_for_c(title: &str, has_log: bool) -> Result<()> {
-    let mut lint = c_library::check(strictness::subcommand(), has_log)?;
+fn library_for_c(title: &str, variant: c_library::Variant) -> Result<()> {
+    let mut lint = c_library::check(strictness::subcommand(), variant)?;
     quietly(title, strictness::deny_warnings(&mut lint))
 }
 
