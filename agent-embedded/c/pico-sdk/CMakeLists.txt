@@ -4,6 +4,7 @@
 #     target_link_libraries(firmware PRIVATE lictor_pico_w)
 #
 # lictor_pico_w uses the Wi-Fi chip of a Pico W, and lictor_pico_w5500 a W5500. With lictor_pico, the project has the driver.
+# lictor_pico_updates(firmware) adds OTA updates.
 if(NOT TARGET pico_stdlib)
     message(FATAL_ERROR "Call pico_sdk_init() before you add Lictor.")
 elseif(NOT PICO_PLATFORM STREQUAL "rp2040")
@@ -16,6 +17,7 @@ set(LICTOR_PORT lwip_raw)
 set(LICTOR_PROCESSOR cortex-m0)
 set(here "${CMAKE_CURRENT_SOURCE_DIR}")
 add_subdirectory("${here}/.." library)
+include("${here}/updates/updates.cmake")
 option(LICTOR_QUIET "Save 16 KB of flash, and do not log why a join or registration fails" OFF)
 option(LICTOR_CRASHES "Record faults, panics and hangs for `lictor device crashes`" ON)
 
@@ -24,7 +26,8 @@ target_sources(lictor_pico INTERFACE "${here}/identify.c" "${here}/lictor_pico.c
                "${here}/system.c" "${here}/vitals.c")
 # The project's own folders come first, so its lwipopts.h replaces ours.
 target_include_directories(lictor_pico INTERFACE "${here}/include" "${here}/lwip")
-target_link_libraries(lictor_pico INTERFACE $<IF:$<BOOL:${LICTOR_QUIET}>,lictor_quiet,lictor> hardware_flash
+set(without_updates $<IF:$<BOOL:${LICTOR_QUIET}>,lictor_quiet,lictor>)
+target_link_libraries(lictor_pico INTERFACE $<IF:$<BOOL:$<TARGET_PROPERTY:LICTOR_UPDATES>>,lictor_ota,${without_updates}> hardware_flash
                       hardware_watchdog pico_flash pico_lwip pico_lwip_nosys pico_rand pico_stdlib pico_unique_id)
 
 if(LICTOR_CRASHES)

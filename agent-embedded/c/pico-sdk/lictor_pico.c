@@ -68,12 +68,13 @@ static int prepare(void) {
     const uint8_t reset = lictor_pico_reset_reason();
     if (!config.reset) config.reset = reset;
     if (!config.mac) config.mac = lictor_pico_mac();
-    if (!config.board) config.board = "pico-sdk-" PICO_BOARD;
+    if (!config.board) config.board = LICTOR_PICO_BOARD;
 #ifdef PICO_PROGRAM_VERSION_STRING
     if (!config.firmware) config.firmware = PICO_PROGRAM_VERSION_STRING;
 #endif
     lictor_network network = {0};
     int result = lictor_pico_use_flash(&config);
+    if (result == LICTOR_OK) result = lictor_pico_start_updates(&config);
     if (result == LICTOR_OK && config.settings)
         result = lictor_settings_network(config.settings, config.settings_size, &network);
     if (result == LICTOR_OK) result = lictor_pico_network_start(&network);
@@ -143,6 +144,7 @@ int lictor_pico_poll(int wait_ms) {
     if (is_polling) return lictor_pico_fail(LICTOR_INVALID, "lictor_pico_poll: a callback must not call it");
     if (wait_ms < 0) return lictor_pico_fail(LICTOR_INVALID, "lictor_pico_poll: wait_ms is negative");
     is_polling = true;
+    lictor_pico_feed_trial();
     sleep_limit_ms = wait_ms;
     const int result = lictor_pico_on_stack(step);
     is_polling = false;

@@ -41,6 +41,20 @@ static inline void lictor_pico_stop_recording(void) {}
 static inline bool lictor_pico_records_faults(void) { return false; }
 #endif
 
+#ifdef LICTOR_PICO_PRODUCT
+#define LICTOR_PICO_BOARD LICTOR_PICO_PRODUCT
+
+/* updates/slots.c */
+int lictor_pico_start_updates(const lictor_config *config);
+
+/* updates/trial.c */
+void lictor_pico_feed_trial(void);
+#else
+#define LICTOR_PICO_BOARD "pico-sdk-" PICO_BOARD
+static inline int lictor_pico_start_updates(__unused const lictor_config *config) { return LICTOR_OK; }
+static inline void lictor_pico_feed_trial(void) {}
+#endif
+
 /* identify.c */
 void lictor_pico_use_led(void);
 /* Switches the LED if that is due. */
@@ -56,12 +70,19 @@ int lictor_pico_fail(int result, const char *why);
 
 /* storage.c */
 int lictor_pico_use_flash(lictor_config *config);
+/* Erases the sector at `place`, from the start of the flash, and writes its first bytes. Returns LICTOR_OK if they are there. */
+int lictor_pico_write_sector(uint32_t place, const void *bytes, size_t size);
+/* These keep up to LICTOR_SAVED_SIZE bytes in the two sectors at `place`, so that they survive a power cut. */
+int lictor_pico_save(uint32_t place, const void *bytes, size_t size);
+const void *lictor_pico_load(uint32_t place, size_t *size);
 
 /* system.c */
 uint8_t lictor_pico_reset_reason(void);
 bool lictor_pico_has_crashed(void);
 void lictor_pico_restart(void *arg);
 void lictor_pico_restart_after_crash(void);
+/* The boot loader gets `trial`, which may be 0. */
+void lictor_pico_restart_for_update(uint32_t trial);
 /* An address from the unique ID of the flash chip. */
 const uint8_t *lictor_pico_mac(void);
 /* Runs `work` on the library's stack, and returns its result. */

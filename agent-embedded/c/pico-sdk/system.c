@@ -54,12 +54,17 @@ void lictor_pico_restart(void *arg) {
     reboot();
 }
 
+void lictor_pico_restart_for_update(uint32_t trial) {
+    MARK = trial;
+    reboot();
+}
+
 static uint8_t read_reset_reason(void) {
     const uint32_t mark = MARK;
     if (watchdog_enable_caused_reboot()) return LICTOR_RESET_WATCHDOG;
     if (mark == REQUESTED) return LICTOR_RESET_REQUESTED;
     if (mark == RUNNING || mark == CRASHED) return LICTOR_RESET_SOFTWARE;
-    /* The boot ROM restarts in this way after it has written a UF2 file. */
+    /* The boot ROM restarts in this way after it has written a UF2 file. So does an update, whose mark the boot loader clears. */
     if (watchdog_caused_reboot()) return LICTOR_RESET_UPDATE;
     const bool has_power_on = vreg_and_chip_reset_hw->chip_reset & VREG_AND_CHIP_RESET_CHIP_RESET_HAD_POR_BITS;
     return has_power_on ? LICTOR_RESET_POWER_ON : LICTOR_RESET_PIN;

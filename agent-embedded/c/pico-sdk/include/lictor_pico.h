@@ -1,5 +1,5 @@
 /* Lictor on the Pico SDK: the network, a stack of its own, the settings, saved state, the log, the reason of a reset,
- * crashes, restart and identify. Call these functions and those of lictor.h on one core only.
+ * crashes, restart, identify and OTA updates. Call these functions and those of lictor.h on one core only.
  *
  * SPDX-License-Identifier: MIT OR Apache-2.0 */
 #ifndef LICTOR_PICO_H
