@@ -1,6 +1,9 @@
 // The six lines in C++11, which has no designated initializers. It is linked, but not run.
 #include "lictor.h"
+#include "lictor_ota.h"
 #include "lictor_port.h"
+
+extern const lictor_product product = LICTOR_PRODUCT("a-name-of-twenty-let");
 
 int main() {
     static char memory[LICTOR_MEMORY(16)];

@@ -88,7 +88,7 @@ export const release = (text) => text && (text === '0' ? say.byCable : ['release
 export function update(text) {
   if (!text) return undefined;
   const words = short(text.replace(/^(\d+) loading$/, 'downloading release $1').replace(/^\d/, 'release $&').replace(/trial$/, 'on trial').replace(/returned$/, 'rolled back'));
-  return /(loading|trial)$/.test(text) ? h('span', { class: 'busy' }, words) : status('warning', words);
+  return /(loading|waiting|trial)$/.test(text) ? h('span', { class: 'busy' }, words) : status('warning', words);
 }
 
 /** The states of boards in a rollout: the field of the response, the class, and the words. */

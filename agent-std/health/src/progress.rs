@@ -50,7 +50,7 @@ fn progress<'a>(model: &'a str, boards: &[(Metadata, bool)]) -> Progress<'a> {
         *match board.status {
             _ if *is_unreachable => &mut progress.unreachable,
             Status::Trial(own) if own == release => &mut progress.trial,
-            Status::Loading(own) if own == release => &mut progress.downloading,
+            Status::Loading(own) | Status::Waiting(own) if own == release => &mut progress.downloading,
             _ if board.release == release && board.crashes >= updates::CRASHES => &mut progress.failed,
             _ if board.release == release => &mut progress.updated,
             status if status == Status::Unreadable || board.is_denied || highest(board) == release => {
@@ -66,6 +66,7 @@ fn progress<'a>(model: &'a str, boards: &[(Metadata, bool)]) -> Progress<'a> {
 fn sent(status: Status) -> Option<u32> {
     match status {
         Status::Loading(release)
+        | Status::Waiting(release)
         | Status::Damaged(release)
         | Status::Trial(release)
         | Status::RolledBack(release)

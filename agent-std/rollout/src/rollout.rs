@@ -160,6 +160,7 @@ impl Rollout {
         };
         self.states.retain(|name, state| match state {
             State::Skipped(_) => is_there(name),
+            State::Postponed => false,
             State::Done => !has_lost(name),
             _ => true,
         });

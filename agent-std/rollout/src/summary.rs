@@ -71,6 +71,7 @@ impl Rollout {
             (Ok(false), _) => None,
             (_, Some(State::Done)) if self.plan.goal == Goal::Settings && board.is_member => None,
             (_, Some(State::Skipped(why))) => Some(why.clone()),
+            (_, Some(State::Postponed)) => Some("its firmware has delayed the restart for 30 minutes".to_owned()),
             (Err(why), _) => Some(why),
             (Ok(true), Some(State::Done)) => Some(format!("it had {}, and has lost it", self.plan.goal)),
             (Ok(true), _) => Some("it got no order, because others have failed".to_owned()),

@@ -18,6 +18,9 @@ pub(crate) const ROLLBACK: Duration = TRIAL_TIMEOUT.saturating_add(ABSENCE);
 const READ: Duration = Duration::from_secs(180);
 /// Timeout of a download, with those that power cuts have interrupted.
 const DOWNLOAD: Duration = Duration::from_secs(30 * 60);
+/// How long firmware may delay the restart into a release, while all later groups wait.
+const DELAY: Duration = Duration::from_secs(30 * 60);
+const DELAYS: &str = "its firmware delays the restart: waiting up to 30 minutes";
 /// The most orders for one board, if its trials end for reasons that say nothing about the release.
 const ORDERS: u8 = 3;
 /// What the user reads while a board may be on a trial in which it cannot join.
@@ -28,6 +31,8 @@ const AWAY: &str = "no answer: waiting up to 13 minutes for it to join, or to ro
 enum Progress {
     Unread,
     Loading,
+    /// Its firmware delays the restart.
+    Waiting,
     Trial,
     Kept,
     RolledBack,
@@ -51,6 +56,8 @@ pub(crate) enum Verdict {
     Again(&'static str),
     /// It was switched off before it read its order.
     Off,
+    /// Its firmware has delayed the restart for too long.
+    Postponed,
     /// It trusts other keys.
     OtherKeys,
     Failed(String),
@@ -76,6 +83,8 @@ pub(crate) struct Trial {
     on_trial: Duration,
     absent: Duration,
     healthy: Option<Duration>,
+    /// How long its firmware has delayed the restart.
+    delayed: Duration,
     /// How long it has been a member without the metadata of updates.
     mute: Duration,
     /// Whether it was silent for as long as a trial lasts.
@@ -97,6 +106,7 @@ impl Trial {
             on_trial: Duration::ZERO,
             absent: Duration::ZERO,
             healthy: None,
+            delayed: Duration::ZERO,
             mute: Duration::ZERO,
             has_timed_out: false,
             harm: Harm::default(),
@@ -112,7 +122,9 @@ impl Trial {
         self.mute = Duration::ZERO;
         let progress = self.progress(&metadata, before.attempt, plan.goal);
         match progress {
-            Progress::Unread | Progress::Loading => self.before_trial(elapsed, progress, board, before, plan.goal),
+            Progress::Unread | Progress::Loading | Progress::Waiting => {
+                self.before_trial(elapsed, progress, board, before, plan.goal)
+            }
             Progress::Trial => self.on_trial(elapsed, board, before, plan),
             Progress::Kept => Verdict::Kept,
             Progress::RolledBack => match (abandoned(&metadata), metadata.panic) {
@@ -147,6 +159,7 @@ impl Trial {
             _ if goal.is_reached(metadata) => Progress::Kept,
             _ if !is_current => Progress::Unread,
             Status::Loading(release) if is_ours(release) => Progress::Loading,
+            Status::Waiting(release) if is_ours(release) => Progress::Waiting,
             Status::Trial(release) if is_ours(release) => Progress::Trial,
             Status::RolledBack(release) if is_ours(release) => Progress::RolledBack,
             Status::Damaged(release) if is_ours(release) => Progress::Damaged,
@@ -217,7 +230,6 @@ impl Trial {
         goal: Goal,
     ) -> Verdict {
         self.healthy = None;
-        self.before_trial += elapsed;
         // A board that cannot register any more does not say that its trial has begun.
         let problem = before.new_problem(board);
         let is_too_long = self.harm.add(elapsed, problem.is_some());
@@ -227,13 +239,21 @@ impl Trial {
         if self.furthest != Progress::Trial {
             before.raise(board);
         }
+        if progress == Progress::Waiting {
+            self.delayed += elapsed;
+        } else {
+            self.before_trial += elapsed;
+        }
+        if self.delayed > DELAY {
+            return Verdict::Postponed;
+        }
         if self.before_trial > DOWNLOAD {
             return Verdict::Failed("its download has not finished within 30 minutes".to_owned());
         }
-        if progress == Progress::Loading {
+        if progress != Progress::Unread {
             self.unread = Duration::ZERO;
-            self.furthest = if self.furthest == Progress::Unread { progress } else { self.furthest };
-            return Verdict::Wait("downloading");
+            self.furthest = if self.furthest == Progress::Unread { Progress::Loading } else { self.furthest };
+            return Verdict::Wait(if progress == Progress::Waiting { DELAYS } else { "downloading" });
         }
         self.unread += elapsed;
         let is_denied = board.metadata.is_some_and(|metadata| metadata.is_denied);
@@ -313,6 +333,10 @@ fn advice(why: Refusal) -> &'static str {
         Refusal::OtherGossipKey => {
             ". -encrypt-file must have a gossip key that the cluster has now. A remote board must keep its token, \
              or get one from `device rotate`"
+        }
+        Refusal::CannotRollBack => {
+            ". The release has started without being on trial, so the board has gone back by itself. Either the firmware \
+             confirms itself, as Arduino does, or the boot loader has no rollback: that needs the cable once"
         }
         _ => "",
     }

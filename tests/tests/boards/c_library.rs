@@ -28,14 +28,18 @@ use serde_json::json;
 use tempfile::TempDir;
 
 /// A folder like the archive, with the library for this machine.
-static ARCHIVE: LazyLock<PathBuf> = LazyLock::new(|| {
+pub(super) static ARCHIVE: LazyLock<PathBuf> = LazyLock::new(|| {
     output(xtask::command().args(["firmware", "build", "--c"])).expect("the library compiles").trim().into()
 });
 
-const WARNINGS: [&str; 6] = ["-Wall", "-Wextra", "-Wpedantic", "-Wconversion", "-Wshadow", "-Werror"];
+pub(super) const WARNINGS: [&str; 6] = ["-Wall", "-Wextra", "-Wpedantic", "-Wconversion", "-Wshadow", "-Werror"];
 
 fn library() -> PathBuf {
-    ARCHIVE.join(format!("lib/linux-{}/liblictor.a", std::env::consts::ARCH))
+    library_named("lictor")
+}
+
+pub(super) fn library_named(name: &str) -> PathBuf {
+    ARCHIVE.join(format!("lib/linux-{}/lib{name}.a", std::env::consts::ARCH))
 }
 
 /// Compiles `sources` as C99 with these files of `port`, and returns a folder with the file `program`.
@@ -70,7 +74,9 @@ fn start_with_page(cluster: &Cluster, folder: &TempDir, flags: &[&str]) -> Resul
 
 #[test]
 fn the_library_exports_and_needs_what_its_headers_declare() {
-    c_device::check_symbols(&ARCHIVE, &library(), "").unwrap();
+    for name in ["lictor", "lictor_ota"] {
+        c_device::check_symbols(&ARCHIVE, &library_named(name), "").unwrap();
+    }
 }
 
 #[test]

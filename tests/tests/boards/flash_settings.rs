@@ -199,9 +199,9 @@ fn firmware_in_c_is_refused_with_the_true_reason() -> Result<()> {
     board.device("key -out=release.key")?;
     fs::write(board.folder.path().join("thermo.bin"), "an image")?;
     for (words, reason) in [
-        ("-chip=esp32c3 -board=thermo .", "uses the library for C"),
-        ("-chip=rp2040 -board=thermo .", "uses the library for C"),
-        ("-chip=esp32c3 -board=thermo thermo.bin", "uses the library for C"),
+        ("-chip=esp32c3 -board=thermo .", "could never be updated again"),
+        ("-chip=rp2040 -board=thermo .", "could never be updated again"),
+        ("-chip=esp32c3 -board=thermo thermo.bin", "set CONFIG_LICTOR_UPDATES=y"),
         ("-chip=esp32c3 -board=plain .", "was built with ESP-IDF"),
     ] {
         is_refused(board.device(&format!("sign -release=1 -key=release.key -out=1.update {words}")), reason)?;

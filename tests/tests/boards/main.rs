@@ -11,6 +11,7 @@ mod boot_loader;
 #[cfg(feature = "long")]
 mod c_archive;
 mod c_library;
+mod c_updates;
 mod demo;
 #[cfg(feature = "long")]
 mod esp32;

@@ -31,6 +31,8 @@ pub(crate) enum State {
     Done,
     /// It is left out, and that says nothing about the release.
     Skipped(String),
+    /// The same because its firmware has delayed the restart. It gets another turn in the next round.
+    Postponed,
     Failed(String),
     /// It has failed after it had kept what it got.
     FailedLater(String),
@@ -109,7 +111,7 @@ impl Rollout {
                 self.say(name, &format!("failed: {why}"));
                 *state = State::FailedLater(why);
             }
-            State::Done | State::Skipped(_) | State::Failed(_) | State::FailedLater(_) => {}
+            State::Done | State::Skipped(_) | State::Postponed | State::Failed(_) | State::FailedLater(_) => {}
         }
         Note::Nothing
     }
@@ -140,6 +142,12 @@ impl Rollout {
                 self.actions.push(Action::Withdraw(name.to_owned()));
                 self.say(name, "skipped");
                 *state = State::Skipped("it went offline before it had read its order".to_owned());
+                return Note::Nothing;
+            }
+            Verdict::Postponed => {
+                self.actions.push(Action::Withdraw(name.to_owned()));
+                self.say(name, "skipped");
+                *state = State::Postponed;
                 return Note::Nothing;
             }
             Verdict::OtherKeys => {

@@ -426,3 +426,18 @@ fn neither_settings_nor_a_selection_hide_a_board_that_a_release_has_harmed() {
     assert_eq!(fleet.finish().failed.len(), 1);
     assert_eq!(fleet.confirmed, ["b0"]);
 }
+
+#[test]
+fn a_board_that_delays_its_restart_for_long_is_no_failure_and_gets_another_turn() {
+    let mut fleet = Fleet::new(2, LIMITS);
+    fleet.obeys = false;
+    fleet.until_orders(1);
+    fleet.says("b0", 16, Status::Waiting(17));
+    fleet.obeys = true;
+    let summary = fleet.finish();
+    assert_eq!(summary.lines, ["b0: its firmware has delayed the restart for 30 minutes"]);
+    assert_eq!((summary.done, summary.failed.len()), (1, 0));
+    assert!(fleet.rollout.has_work(&fleet.boards));
+    fleet.next_round();
+    assert!(fleet.finish().is_success());
+}

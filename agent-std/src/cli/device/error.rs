@@ -83,6 +83,11 @@ pub enum Error {
     )]
     CableOnly(String),
     #[error(
+        "{0} takes no settings over the air, because its firmware is in C. Connect it, and use -cable of `device set` or \
+         `device rotate`"
+    )]
+    OnlyFirmwareOverTheAir(String),
+    #[error(
         "{0} has not joined, so it takes no settings over the air. Connect it and use -cable, or write a file with -out"
     )]
     NotJoined(String),

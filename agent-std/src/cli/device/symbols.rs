@@ -81,7 +81,8 @@ pub(crate) fn has_lines(program: &[u8]) -> bool {
 /// Returns what a board reports about this firmware. It reads whole words.
 fn code_of(program: &[u8]) -> Option<Code> {
     let elf = object::File::parse(program).ok()?;
-    let section = elf.section_by_name(".text")?;
+    // The second name is that of ESP-IDF.
+    let section = elf.section_by_name(".text").or_else(|| elf.section_by_name(".flash.text"))?;
     let (words, _) = section.data().ok()?.as_chunks::<4>();
     Some(Code::of(section.address().try_into().ok()?, words.as_flattened().iter().copied()))
 }

@@ -82,6 +82,11 @@ pub fn find(given: Option<&str>, board: Option<&str>) -> Result<PathBuf, String>
     }
 }
 
+/// Whether `folder` has our own firmware, from the package or from `cargo xtask firmware build`.
+pub fn is_prebuilt(folder: &Path) -> bool {
+    [SUMS, "default.elf"].iter().any(|name| folder.join(name).is_file())
+}
+
 /// Checks the name of a kind of board.
 ///
 /// # Errors

@@ -8,6 +8,7 @@ use std::{
 
 use agent_base::text::one_line;
 use agent_core::agent::START_KEY;
+use agent_embedded::update::{Status, UPDATE};
 use agent_rollout::{Board, Boards, Goal, Plan};
 use clap::ArgMatches;
 use hyper::Method;
@@ -136,10 +137,18 @@ fn request(target: &Target) -> Result<Restarting<'_>, Miss> {
         }
         // The board may have got the request.
         ClientError::Status { status: 502, .. } => Miss::Failed(failed(error)),
+        // Firmware in C refuses it then.
+        ClientError::Status { status: 409, .. } if is_on_trial(&before) => Miss::LeftOut(format!(
+            "{name} is on trial, and a restart would roll it back. Let `device update` end first"
+        )),
         error => Miss::LeftOut(failed(error)),
     })?;
     // The catalog may not have had the current start yet.
     Ok(Restarting { target, old: [split(&reply.start).0, start_of(&before).0].map(str::to_owned) })
+}
+
+fn is_on_trial(node: &Value) -> bool {
+    node["Meta"][UPDATE].as_str().is_some_and(|status| Status::parse(status).is_trial())
 }
 
 impl Restarting<'_> {

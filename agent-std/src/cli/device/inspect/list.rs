@@ -503,6 +503,7 @@ fn status_in_words(status: &str) -> &str {
 fn update_in_words(state: &str) -> String {
     match state.split_once(' ') {
         Some((what, "loading")) => format!("{what} downloading"),
+        Some((what, "waiting")) => format!("{what} waiting to restart"),
         Some((what, "trial")) => format!("{what} on trial"),
         Some((what, "returned")) => format!("{what} rolled back"),
         _ => state.to_owned(),

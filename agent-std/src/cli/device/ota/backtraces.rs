@@ -28,6 +28,8 @@ pub struct Failed<'a> {
     pub release: u32,
     /// The boards that have failed.
     pub boards: Boards,
+    /// Whether one of them gives a panic as the reason of its start. Firmware in C only says it there.
+    pub has_panic: bool,
     /// Its ELF files, if the command has them.
     pub programs: &'a [PathBuf],
     /// The cluster directory.
@@ -66,7 +68,8 @@ impl Failed<'_> {
                 return Vec::new();
             };
             crashes.retain(is_own);
-            if !crashes.is_empty() || !self.boards.values().any(has_crashed) || Instant::now() >= end {
+            let is_expected = self.has_panic || self.boards.values().any(has_crashed);
+            if !crashes.is_empty() || !is_expected || Instant::now() >= end {
                 return crashes;
             }
             sleep(POLL).await;

@@ -379,6 +379,7 @@ impl Configure<'_> {
 pub fn check_format(metadata: &Metadata, image: &[u8]) -> Result<(), String> {
     let version = if has_second_wifi(image) { "0.5" } else { "0.2" };
     match metadata.settings_format {
+        Some(0) => Err("its firmware is in C, which only takes settings by cable".to_owned()),
         accepted if format_of(image) <= Some(accepted.unwrap_or(BASE_FORMAT)) => Ok(()),
         Some(_) => Err(format!(
             "the firmware in one of its slots cannot read these settings. Sign firmware of Lictor {version} or \

@@ -29,6 +29,10 @@ pub const C3: Chip = Chip { id: 5, constants: 0x3C00_0000, revisions: (3, 199) }
 /// The ESP32-C6.
 pub const C6: Chip = Chip { id: 13, constants: 0x4200_0000, revisions: (0, 99) };
 
+/// The first byte of an image.
+const MAGIC: u8 = 0xE9;
+/// Where the header has the number of the chip.
+const CHIP_ID: usize = 12;
 /// Where both chips see the code of a slot.
 const CODE: Range<u32> = 0x4200_0000..0x4280_0000;
 /// Bytes of a page.
@@ -83,7 +87,7 @@ pub fn image(program: &[u8], chip: Chip) -> Result<Vec<u8>, String> {
     }
     let (lowest, highest) = chip.revisions;
     // The flash has 4 MB, and is read by two lines at 40 MHz.
-    let mut image = vec![0xE9, segments.len() as u8, 2, 0x20];
+    let mut image = vec![MAGIC, segments.len() as u8, 2, 0x20];
     image.extend(elf.elf_header().e_entry(elf.endian()).to_le_bytes());
     // No pin protects the flash. The last byte says that a hash follows the image.
     image.extend([0xEE, 0, 0, 0, chip.id, 0, lowest, 0, 0, highest, 0, 0, 0, 0, 0, 1]);
@@ -96,6 +100,19 @@ pub fn image(program: &[u8], chip: Chip) -> Result<Vec<u8>, String> {
     image.push(segments.iter().flat_map(|segment| &segment.bytes).fold(0xEF, |sum, byte| sum ^ byte));
     image.extend(Sha256::digest(&image));
     Ok(image)
+}
+
+/// Returns the name of the chip that an `image` is for. `None`: it is not that of an application, or is for another chip.
+pub fn chip_of_application(image: &[u8]) -> Option<&'static str> {
+    let is_application = image.first() == Some(&MAGIC) && image.get(DESCRIBED as usize..)?.starts_with(&DESCRIPTION);
+    let chips = [(C3, "esp32c3"), (C6, "esp32c6")];
+    chips.into_iter().find(|(chip, _)| is_application && image[CHIP_ID..][..2] == [chip.id, 0]).map(|(_, name)| name)
+}
+
+/// Whether `image` has the hash of the ELF file `program`.
+pub fn is_made_from(image: &[u8], program: &[u8]) -> bool {
+    image.get(DESCRIBED as usize..).and_then(|description| description.get(ELF_HASH))
+        == Some(&Sha256::digest(program)[..])
 }
 
 /// The sections with content, in the order of their addresses. Neighbours are joined, and each has whole words.

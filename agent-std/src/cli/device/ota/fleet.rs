@@ -2,7 +2,7 @@
 
 use agent_base::model::{Map, NodeInfo, SERF_HEALTH};
 use agent_embedded::report::{CHECK, Reset};
-use agent_health::{Finding, ProblemKind, Severity, reported, updates};
+use agent_health::{Finding, ProblemKind, Severity, reported, restarts::Start, updates};
 use agent_rollout::{Board, Check, Health};
 
 use crate::cli::health::Snapshot;
@@ -31,6 +31,11 @@ pub fn check_rights(snapshot: &Snapshot) -> Result<(), String> {
 /// Returns the value of a node's metadata.
 pub fn meta<'a>(node: &'a NodeInfo, key: &str) -> Option<&'a str> {
     node.meta.as_ref().and_then(|meta: &Map<String>| meta.get(key)).map(String::as_str)
+}
+
+/// Whether a board gives a panic as the reason of its latest start.
+pub fn has_panicked(node: &NodeInfo) -> bool {
+    Start::of(&node.into()).is_some_and(|start| start.reason.starts_with("panic"))
 }
 
 /// Returns how a board is. `findings` are its own.

@@ -1,6 +1,7 @@
 //! Sends firmware and settings over the air.
 
 mod backtraces;
+mod c_firmware;
 pub(crate) mod configure;
 pub(crate) mod esp_image;
 pub(crate) mod fleet;

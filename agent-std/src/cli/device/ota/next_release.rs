@@ -5,12 +5,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use agent_embedded::update::{Product, StoreKey};
+use agent_embedded::update::{Product, StoreKey, Ticket};
 use agent_rollout::Boards;
 use clap::{Arg, ArgMatches};
 use ring::signature::Ed25519KeyPair;
 
 use super::{
+    c_firmware::{self, CFirmware},
     key,
     orders::Cluster,
     releases::{self, Upload},
@@ -52,7 +53,9 @@ pub fn flags() -> [Arg; 5] {
 
 /// Whether a path is that of firmware, and not of a signed release.
 pub fn is_firmware(path: &str) -> bool {
-    Path::new(path).is_dir() || files::beginning(path).is_some_and(|bytes| bytes.starts_with(b"\x7fELF"))
+    let is_image = |bytes: &[u8]| c_firmware::has_image_name(Path::new(path)) && Ticket::read(bytes).is_none();
+    Path::new(path).is_dir()
+        || files::beginning(path).is_some_and(|bytes| bytes.starts_with(b"\x7fELF") || is_image(&bytes))
 }
 
 impl Unsigned {
@@ -82,14 +85,15 @@ impl Unsigned {
         if let Some(board) = &self.board {
             return Ok(board.clone());
         }
+        if let Some(in_c) = CFirmware::find(&self.path, None)? {
+            return in_c.product().map(str::to_owned);
+        }
         let shown = self.path.display();
         let program = if self.path.is_dir() { self.path.join("default.elf") } else { self.path.clone() };
         if program.is_file() {
             let bytes = firmware::read(&program).map_err(|why| format!("Error in {}: {why}", program.display()))?;
             return Product::find(&bytes).map(str::to_owned).ok_or_else(|| {
-                sign::firmware_in_c(&self.path, "").unwrap_or(format!(
-                    "{shown} does not name its kind of board, as firmware with OTA updates does. If it has them, pass -board"
-                ))
+                format!("{shown} does not name its kind of board, as firmware with OTA updates does. If it has them, pass -board")
             });
         }
         let has_firmware = |kind: &&str| {
@@ -103,10 +107,10 @@ impl Unsigned {
                  `device list` shows all boards"
                     .to_owned(),
             ),
-            [] => Err(sign::firmware_in_c(&self.path, "").unwrap_or(format!(
+            [] => Err(format!(
                 "{shown} has no firmware for the kinds of these boards: {}",
                 Vec::from_iter(kinds.iter().copied()).join(", ")
-            ))),
+            )),
             several => Err(format!("{shown} has firmware for {}: choose one with -board", several.join(" and "))),
         }
     }

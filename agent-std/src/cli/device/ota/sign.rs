@@ -13,7 +13,7 @@ use object::{
 use ring::signature::Ed25519KeyPair;
 use sha2::{Digest, Sha512};
 
-use super::{esp_image, key};
+use super::{c_firmware::CFirmware, esp_image, key};
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Failure, Outcome, single},
@@ -30,7 +30,7 @@ pub(crate) const SPEC: Spec = Spec {
             board, and writes it into one file for `{cmd} device update`. That command signs by itself, unless the key is \
             on another computer. The ELF files are written beside the release: copy them with it, for `{cmd} device crashes`.\n\n\
             For a product of your own, -board is the name in its firmware, and DIRECTORY is the one into which cargo \
-            has built it.\n\n\
+            has built it. For firmware in C, it is the build directory, or the .elf or .bin file in it.\n\n\
             Release numbers must increase. To roll back, sign the old firmware with a new number.\n\n\
             $ {cmd} device sign -board=pico-w -release=17 -key=release.key -out=pico-w-17.update \
             target/firmware/pico-w\n\
@@ -52,11 +52,13 @@ pub(crate) const SPEC: Spec = Spec {
     ours: true,
 };
 
+/// Where an RP2040 sees its flash.
+pub const RP2040_FLASH: u32 = 0x1000_0000;
 /// The chips that have two slots.
 const CHIPS: [(&str, Slots); 4] = [
     ("esp32c3", Slots::Mapped(esp_image::C3)),
     ("esp32c6", Slots::Mapped(esp_image::C6)),
-    ("rp2040", Slots::Fixed(Layout::RP2040, 0x1000_0000)),
+    ("rp2040", Slots::Fixed(Layout::RP2040, RP2040_FLASH)),
     ("stm32h743", Slots::Fixed(Layout::STM32H743, 0x0800_0000)),
 ];
 /// Our boards with such chips.
@@ -135,45 +137,19 @@ pub fn number(text: &str) -> Result<u32, &'static str> {
 /// It is not the firmware of that board for two slots, or its chip is unknown.
 pub fn read_firmware(given: &Path, board: &str, chip: Option<&str>) -> Result<Built, String> {
     firmware::check_name(board)?;
-    let explain = |why: String| firmware_in_c(given, board).unwrap_or(why);
+    if let Some(in_c) = CFirmware::find(given, Some(board))? {
+        return in_c.images(board, chip);
+    }
     let built = match slots(board, chip) {
         Ok(slots) => images(given, board, slots),
         Err(why) if chip.is_some() => return Err(why),
         // The addresses in a product's firmware only fit one chip.
         Err(why) => CHIPS.iter().find_map(|(_, slots)| images(given, board, *slots).ok()).ok_or(why),
-    };
-    let built = built.map_err(explain)?;
+    }?;
     for image in &built.images {
-        check_product(image, board).map_err(|why| explain(format!("Error in {}: {why}", given.display())))?;
+        check_product(image, board).map_err(|why| format!("Error in {}: {why}", given.display()))?;
     }
     Ok(built)
-}
-
-/// Returns why firmware cannot be signed if it is written in C. `given` is its file, or the folder that it was built into.
-pub fn firmware_in_c(given: &Path, board: &str) -> Option<String> {
-    /// A symbol that such firmware has, and what it shows.
-    const SIGNS: [(&str, &str); 2] =
-        [("lictor_poll", "uses the library for C"), ("app_main", "was built with ESP-IDF")];
-    const MOST_FILES: usize = 16;
-    let by_cargo = given.join(board);
-    let programs: Vec<PathBuf> = match std::fs::read_dir(given) {
-        _ if by_cargo.is_file() => vec![by_cargo],
-        Ok(files) => {
-            let paths = files.flatten().map(|file| file.path());
-            paths.filter(|path| path.is_file() && path.extension().is_some_and(|end| end == "elf")).collect()
-        }
-        // Its image has no symbols, but the ELF file is beside it.
-        Err(_) => [given.to_owned(), given.with_extension("elf")].into_iter().filter(|path| path.is_file()).collect(),
-    };
-    programs.iter().take(MOST_FILES).find_map(|path| {
-        let program = firmware::read(path).ok()?;
-        let (_, what) = SIGNS.iter().find(|(symbol, _)| firmware::has_symbol(&program, symbol))?;
-        Some(format!(
-            "Error in {}: this firmware {what}, and only firmware in Rust can install Lictor's OTA updates. Update it with \
-             the tools of its SDK",
-            path.display()
-        ))
-    })
 }
 
 /// Returns the slots of a kind of board.
@@ -305,7 +281,7 @@ fn paths(given: &Path, board: &str, ends: [&str; 2], by_cargo: Option<[PathBuf; 
 }
 
 /// The bytes of an ELF file in the slot that begins at `start`.
-fn image(program: &[u8], start: u32, most: u32) -> Result<Vec<u8>, String> {
+pub fn image(program: &[u8], start: u32, most: u32) -> Result<Vec<u8>, String> {
     let elf =
         ElfFile::<FileHeader32<Endianness>>::parse(program).map_err(|error| format!("not an ELF file: {error}"))?;
     let mut image = Vec::new();
@@ -313,9 +289,13 @@ fn image(program: &[u8], start: u32, most: u32) -> Result<Vec<u8>, String> {
     for header in elf.elf_program_headers().iter().filter(|header| header.p_type(elf.endian()) == PT_LOAD) {
         let bytes = header.data(elf.endian(), program).map_err(|()| "the file is truncated")?;
         // The boot loader is in front of the slots, and is not part of a release.
-        let Some(at) = header.p_paddr(elf.endian()).checked_sub(start).filter(|at| *at < most) else { continue };
+        let address = header.p_paddr(elf.endian());
+        let bytes = bytes.get(start.saturating_sub(address) as usize..).unwrap_or_default();
+        let Some(at) = Some(address.saturating_sub(start)).filter(|at| *at < most && !bytes.is_empty()) else {
+            continue;
+        };
         let (at, end) = (at as usize, at as usize + bytes.len());
-        starts_here |= at == 0 && !bytes.is_empty();
+        starts_here |= at == 0;
         if image.len() < end {
             image.resize(end, 0xff);
         }
@@ -345,7 +325,7 @@ pub fn file(key: &Ed25519KeyPair, board: &str, release: u32, next_key: &[u8; 32]
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use agent_base::product::Product;
     use agent_embedded::update::SettingsPages;
 
@@ -417,7 +397,7 @@ mod tests {
     }
 
     /// An ELF file whose segments have these addresses in flash.
-    fn elf(segments: &[(u32, &[u8])]) -> Vec<u8> {
+    pub(in crate::cli::device::ota) fn elf(segments: &[(u32, &[u8])]) -> Vec<u8> {
         let mut file = b"\x7fELF\x01\x01\x01".to_vec();
         file.resize(16, 0);
         file.extend([2_u16, 40].iter().flat_map(|half| half.to_le_bytes()));
@@ -438,6 +418,7 @@ mod tests {
         assert_eq!(image(&program, 0x1000_4000, 99).unwrap(), b"ab\xff\xffcd");
         assert!(image(&program, 0x1000_4000, 5).unwrap_err().contains("it has 6 bytes"));
         assert!(image(&program, 0x100f_f000, 99).unwrap_err().contains("not built for the slot at 0x100ff000"));
+        assert_eq!(image(&elf(&[(0x1000_3ffc, b"bootab")]), 0x1000_4000, 99).unwrap(), b"ab");
         assert!(image(b"text", 0, 9).unwrap_err().starts_with("not an ELF file"));
     }
 

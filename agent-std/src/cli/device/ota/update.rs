@@ -18,6 +18,7 @@ use tokio::time::sleep;
 
 use super::{
     backtraces::Failed,
+    c_firmware::Sdk,
     fleet,
     next_release::{self, Unsigned},
     orders::{self, Cluster, Job, NoLock},
@@ -33,6 +34,7 @@ use crate::cli::{
     device::{
         cluster::signing_key::SigningKey,
         error::Error,
+        names,
         record::{access::Access, keys},
         symbols,
     },
@@ -46,7 +48,8 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Updates the firmware of boards over the network (OTA)",
     usage: "[options] [FIRMWARE | FILE]",
     about: "Signs FIRMWARE with the cluster's key and the next release number, and rolls it out to all boards of its kind: first \
-            to one, then to two, four and so on. FIRMWARE is the ELF file, or the directory that it was built into. A FILE from \
+            to one, then to two, four and so on. FIRMWARE is the ELF file, the .bin file of firmware in C, or the \
+            directory that it was built into. A FILE from \
             `{cmd} device sign` is signed already.\n\n\
             A board keeps the release only if it is a member, and all its services and checks \
             are there and no worse than before. Otherwise it rolls back. Boards that have kept it are watched until \
@@ -210,8 +213,9 @@ impl Update {
     async fn backtraces(&self, cluster: &Cluster, failed: &[String]) -> Vec<String> {
         let Ok(snapshot) = cluster.snapshot().await else { return Vec::new() };
         let boards = Self::of_kind(self.manifest().board(), &snapshot, |node| failed.contains(&node.node));
+        let has_panic = snapshot.nodes.iter().any(|node| failed.contains(&node.node) && fleet::has_panicked(node));
         let (release, directory) = (self.manifest().release(), self.directory.as_deref());
-        Failed { release, boards, programs: &self.programs, directory }.backtraces(cluster).await
+        Failed { release, boards, has_panic, programs: &self.programs, directory }.backtraces(cluster).await
     }
 
     /// Keeps the ELF files for `device crashes`.
@@ -303,7 +307,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         if let Some(release) = bytes.as_deref().map(Release::read).transpose()? {
             let mut update = Update { programs, ..Update::new(release.ticket, &request) };
             let mut rollout = Rollout::new(update.plan.clone());
-            warn(context, matches, &update.select(&snapshot)?, &update);
+            let for_cable = need_cable(release, &snapshot, request.selection.clone());
+            let selected = update.select(&snapshot).map_err(|why| [&[why][..], &for_cable].concat().join("\n"))?;
+            for_cable.iter().for_each(|line| context.complain(&format!("Warning: {line}")));
+            warn(context, matches, &selected, &update);
             if flags::is_on(matches, "dry-run") {
                 compare(cluster, release, &update).await?;
                 return cluster.preview(context, &mut update, &mut rollout).await;
@@ -358,6 +365,21 @@ async fn compare<'a>(cluster: &Cluster, release: Release<'a>, update: &Update) -
     let (upload, snapshot) =
         (Upload::of(cluster, release).await.map_err(failed)?, cluster.snapshot().await.map_err(failed)?);
     upload.check_number(release.ticket, &update.all_boards(&snapshot)).map(|()| upload)
+}
+
+/// Names the selected boards that have the component of the release's SDK, but no updates. Their kind is not their product, so
+/// they may be meant.
+fn need_cable(release: Release<'_>, snapshot: &Snapshot, mut selection: Selection) -> Vec<String> {
+    let Some(sdk) = release.images().next().and_then(Sdk::of) else { return Vec::new() };
+    let lacks_updates = |node: &NodeInfo| {
+        fleet::meta(node, RELEASE).is_none() && fleet::meta(node, BOARD).is_some_and(|kind| sdk.lacks_updates(kind))
+    };
+    let nodes = snapshot.nodes.iter().filter(|node| lacks_updates(node) && selection.has(node));
+    let found: Vec<String> = nodes.map(|node| node.node.clone()).collect();
+    if found.is_empty() {
+        return Vec::new();
+    }
+    vec![format!("The firmware on {} takes no OTA updates. {}", names::some(&found), sdk.cable_advice())]
 }
 
 fn warn(context: &mut Context<'_>, matches: &ArgMatches, boards: &Boards, update: &Update) {

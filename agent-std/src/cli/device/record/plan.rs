@@ -66,6 +66,9 @@ impl Registry {
     pub fn check_air(&self, record: &Record) -> Result<(), Error> {
         let name = &record.name;
         let lacks_key = record.current_settings().is_some_and(|settings| settings.update_keys.is_empty());
+        if self.nodes.update_metadata(name).is_some_and(|metadata| metadata.settings_format == Some(0)) {
+            return Err(Error::OnlyFirmwareOverTheAir(name.clone()));
+        }
         if lacks_key || self.nodes.has_registered(name) && self.nodes.meta(name, RELEASE).is_none() {
             return Err(Error::CableOnly(name.clone()));
         }
