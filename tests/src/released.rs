@@ -109,6 +109,14 @@ pub fn firmware(sources: &Path, board: &str) -> Result<PathBuf> {
     Ok(sources.join("target/firmware").join(board))
 }
 
+/// Adds the library for C of such sources to the directory `archive`, for this `processor`.
+///
+/// # Errors
+/// The build fails.
+pub fn c_library(sources: &Path, processor: &str, archive: &Path) -> Result<()> {
+    run(cargo(sources).args(["xtask", "firmware", "build", "--c-for", processor]).arg(archive))
+}
+
 fn folder() -> PathBuf {
     root().join("target/released")
 }

@@ -30,6 +30,9 @@ use tempfile::TempDir;
 const FLASH: usize = 161_280;
 const RAM: usize = 41_000;
 const STACK: usize = 8 * 1024;
+/// What OTA updates may add on a Cortex-M0+.
+const OTA_FLASH: usize = 40_000;
+const OTA_RAM: usize = 6_000;
 
 const ARM: &str = "arm-none-eabi-";
 const RISCV: &str = "riscv64-unknown-elf-";
@@ -92,6 +95,7 @@ fn the_guide_works_as_printed() {
         ("#include", Skips(FIRMWARE)),
         ("__attribute__", Skips("the test `c_library` makes these calls")),
         ("__attribute__", Skips("the test `pico_sdk` has such a handler")),
+        ("static const lictor_product", Skips("the test `c_updates` has such firmware")),
     ];
     Part { page: "docs/c-library.md", heading: "", machines: ONE, steps: steps.leak() }.follow(&[]).unwrap();
 }
@@ -102,7 +106,8 @@ fn the_libraries_are_small_and_have_nothing_else() {
     let mut figures = String::new();
     let host = format!("linux-{}", std::env::consts::ARCH);
     for (processor, tools) in [("cortex-m0", ARM), ("cortex-m3", ARM), ("rv32imc", RISCV), (&host, "")] {
-        for variant in VARIANTS {
+        let mut sizes = Vec::new();
+        for variant in ["lictor", "lictor_quiet", "lictor_ota"] {
             let library = archive.path().join(format!("lib/{processor}/lib{variant}.a"));
             c_device::check_symbols(archive.path(), &library, tools).unwrap();
             let bytes = String::from_utf8_lossy(&fs::read(&library).unwrap()).into_owned();
@@ -110,7 +115,10 @@ fn the_libraries_are_small_and_have_nothing_else() {
             let (flash, ram) = size(tools, &library).unwrap();
             figures += &format!("lib{variant}.a for {processor}: {flash} bytes of flash, {ram} of static RAM\n");
             assert!((processor, variant) != ("cortex-m3", "lictor_quiet") || flash <= FLASH, "{figures}");
+            sizes.push((flash, ram));
         }
+        let (flash, ram) = (sizes[2].0 - sizes[0].0, sizes[2].1 - sizes[0].1);
+        assert!(processor != "cortex-m0" || flash <= OTA_FLASH && ram <= OTA_RAM, "{figures}");
     }
     keep_figures("c-library", &figures).unwrap();
 }

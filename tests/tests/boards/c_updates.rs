@@ -126,12 +126,12 @@ fn an_open_valve_delays_the_restart_and_all_watches_go_on() -> Result<()> {
     let mut command = site.start_update("second.bin", "first.log")?;
     command.wait_for_log("its firmware delays the restart", TIMEOUT)?;
     has(&site.cluster.manage("device list")?, "1 waiting to restart")?;
-    for (key, value) in [("a", "open"), ("b", "shut"), ("c", "ajar")] {
+    for (key, value) in [("a", "open"), ("b", &*"7".repeat(513)), ("c", "ajar")] {
         site.cluster.request("PUT", &format!("/v1/kv/door/{key}"), value)?;
-        door.says(&format!("first has door/{key} is {value} (4 bytes)"))?;
     }
-    site.cluster.request("PUT", "/v1/kv/door/c", &"7".repeat(513))?;
-    door.says("has more than 512 bytes")?;
+    door.says("first has door/a is open (4 bytes)")?;
+    door.says("the value of door/b has more than 512 bytes")?;
+    door.says("first has door/c is ajar (4 bytes)")?;
 
     // An order that is withdrawn meanwhile is not carried out later.
     command.signal(Signal::INT)?;

@@ -35,6 +35,8 @@ mod pico;
 #[cfg(feature = "long")]
 mod pico_sdk;
 #[cfg(feature = "long")]
+mod pico_sdk_updates;
+#[cfg(feature = "long")]
 mod pico_w;
 mod qemu_boot;
 mod qemu_cluster;

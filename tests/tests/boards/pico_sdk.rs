@@ -1,20 +1,21 @@
 //! The project of `docs/pico-sdk.md`, built with Debian's Pico SDK, on an emulated W5500-EVB-Pico.
 
-use std::{fs, net::IpAddr, path::PathBuf, process::Command, sync::LazyLock, time::Duration};
+pub(super) mod desk;
+
+use std::{fs, net::IpAddr, process::Command, time::Duration};
 
 use agent_tests::{
     Result,
     c_device::{TIMEOUT, rotate_the_key, source},
     cli::{has, is_refused, output},
-    cluster::Cluster,
     faults::Load,
     hardware::ota::NUMBER,
     http::{list, text},
-    peers::root,
-    pico::{self, Pico},
-    sdk::{Project, Thermo},
+    pico::Pico,
+    sdk::Thermo,
     subject, wait,
 };
+use desk::{Desk, FIRMWARE, build, cmake_without_updates, write_project};
 use serde_json::json;
 use smoltcp::{
     phy::ChecksumCapabilities,
@@ -23,78 +24,6 @@ use smoltcp::{
 
 /// The host number of the gateway's router.
 const ROUTER: u8 = 126;
-const FIRMWARE: &str = "build/thermo.elf";
-
-/// The folder with the Pico SDK and lwIP.
-static SOURCES: LazyLock<PathBuf> = LazyLock::new(|| {
-    let folder = root().join("target/c/sources");
-    output(Command::new("bash").arg(source("sources.sh")).arg(&folder)).expect("lwIP is downloaded");
-    let mut sdk = Command::new("bash");
-    output(sdk.arg(root().join("tests/peers.sh")).arg(&folder).arg("pico-sdk")).expect("the Pico SDK is downloaded");
-    folder
-});
-
-fn write_project() -> Result<Project> {
-    let project = Project::new("pico-sdk.md", Some("cortex-m0"))?;
-    fs::write(project.path("CMakeLists.txt"), project.files("cmake")[0])?;
-    fs::write(project.path("main.c"), project.files("c")[0])?;
-    Ok(project)
-}
-
-/// Runs the page's commands for the SDK's `board`.
-fn build(project: &Project, board: &str) -> Result<()> {
-    for words in ["cmake -B", "cmake --build"] {
-        let mut shell = Command::new("sh");
-        shell.arg("-c").arg(project.command(words)?.replace("pico_w", board)).current_dir(project.path(""));
-        shell.env("PICO_SDK_PATH", SOURCES.join("pico-sdk")).env("PICO_LWIP_PATH", SOURCES.join("lwip"));
-        output(shell.env("CFLAGS", format!("-Wall -Werror -include {}", source("board/route.h").display())))?;
-    }
-    Ok(())
-}
-
-/// A project, its cluster, and the drive that the board shows while BOOTSEL is held.
-struct Desk {
-    project: Project,
-    cluster: Cluster,
-}
-
-impl Desk {
-    /// Builds `project`.
-    fn new(project: Project) -> Result<Self> {
-        pico::install()?;
-        build(&project, "pico")?;
-        // The emulator needs seconds for a handshake, in which the board answers no probe.
-        let cluster = Cluster::set_up().settings(json!({ "gossip_lan": { "suspicion_mult": 60 } })).router().start()?;
-        // lwIP counts leases in minutes.
-        cluster.router().gateway.set_lease(Duration::from_secs(3600));
-        Ok(Desk { project, cluster })
-    }
-
-    /// Runs the page's `device setup` with these words, and gives `copy` the file that it writes to the drive.
-    fn add<T>(&self, words: &str, flags: &[&str], name: &str, copy: impl FnOnce(&[u8]) -> Result<T>) -> Result<T> {
-        let drive = self.project.path(name);
-        fs::create_dir(&drive)?;
-        fs::write(drive.join("INFO_UF2.TXT"), "UF2 Bootloader v3.0\nModel: Raspberry Pi RP2\nBoard-ID: RPI-RP2\n")?;
-        let line = self.project.command(words)?.replace(" -wifi=home", "");
-        let port = format!("-port={}", drive.display());
-        let setup = self.project.start_setup(&self.cluster, &line, &[flags, &[&port]].concat(), &drive)?;
-        setup.wait_for_log("Waiting until", TIMEOUT)?;
-        let board = copy(&fs::read(drive.join("lictor.uf2"))?)?;
-        self.thermo(name).was_added_by(setup)?;
-        Ok(board)
-    }
-
-    /// Adds a new board as `kitchen`, with the project's firmware.
-    fn add_kitchen(&self) -> Result<Pico> {
-        self.add("-firmware=", &[], "kitchen", |uf2| {
-            Pico::start_with_sdk(&self.project.path(FIRMWARE), NUMBER, self.cluster.router().plug(NUMBER)?, uf2)
-        })
-    }
-
-    fn thermo<'a>(&'a self, name: &'a str) -> Thermo<'a> {
-        Thermo { cluster: &self.cluster, name, address: self.cluster.router().address_of(NUMBER).into() }
-    }
-}
 
 /// `start` is the number of the board's start so far.
 fn does_everything(thermo: &Thermo<'_>, board: &Pico, start: u32) -> Result<()> {
@@ -230,7 +159,7 @@ fn a_board_with_a_watchdog_knows_why_it_has_restarted() -> Result<()> {
     let project = write_project()?;
     let files = project.files("c");
     let (callbacks, _) = files[0].split_once("int main").ok_or("the page has no main")?;
-    let main = files[1].replace("started", "started_with_faults");
+    let main = files[2].replace("started", "started_with_faults");
     fs::write(project.path("main.c"), [callbacks, FAULTS, &main].concat())?;
     let desk = Desk::new(project)?;
     let _board = desk.add_kitchen()?;
@@ -383,7 +312,7 @@ fn btstack_cannot_share_a_sector_with_the_library() -> Result<()> {
     fs::write(project.path("hal_flash_bank.h"), "typedef struct bank hal_flash_bank_t;\n")?;
     let build_with = |definition: &str| {
         let lines = [
-            project.files("cmake")[0],
+            &*cmake_without_updates(&project),
             "target_include_directories(thermo PRIVATE . ${PICO_SDK_PATH}/src/rp2_common/pico_btstack/include)",
             &format!("target_compile_definitions(thermo PRIVATE LIB_PICO_BTSTACK_FLASH_BANK=1 {definition})"),
         ];

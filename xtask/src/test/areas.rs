@@ -80,7 +80,7 @@ pub const MODULES: &[Module] = &[
     // It builds twelve libraries and six firmwares.
     Module { name: "c_archive", area: Boards, seconds: 600, alone: false, long: true },
     module("c_library", Boards, 55),
-    module("c_updates", Boards, 90),
+    module("c_updates", Boards, 150),
     // It downloads published clients, and runs the tests of one of them.
     Module { name: "clients", area: Cli, seconds: 200, alone: false, long: true },
     module("consul_command", Cli, 35),
@@ -147,6 +147,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "pico", area: Boards, seconds: 700, alone: false, long: true },
     // Its emulator must finish a handshake before the server's timeout.
     Module { name: "pico_sdk", area: Boards, seconds: 370, alone: true, long: true },
+    Module { name: "pico_sdk_updates", area: Boards, seconds: 900, alone: true, long: true },
     Module { name: "pico_w", area: Boards, seconds: 900, alone: false, long: true },
     // They build firmware, also that of an earlier release, and update it in the emulator.
     Module { name: "released_firmware", area: Boards, seconds: 1200, alone: false, long: true },
@@ -281,7 +282,7 @@ impl Module {
     pub fn packages_at_full_length(&self) -> &'static [Package] {
         match self.name {
             "alerts" | "site" => &[packages::ALERTMANAGER],
-            "c_archive" | "pico_sdk" | "unfriendly_routers" => &packages::C_FIRMWARE,
+            "c_archive" | "pico_sdk" | "pico_sdk_updates" | "unfriendly_routers" => &packages::C_FIRMWARE,
             "load_balancer" => &[packages::HAPROXY],
             "package" | "processors" => &packages::PACKAGES,
             "patroni" => &packages::PATRONI,

@@ -106,7 +106,10 @@ pub fn check_core_features() -> Result<()> {
         ["test", "--package", "agent-core", "--lib", "--locked", "--no-default-features", "--features", "names"];
     let parts = ["--quiet", "--", "pool::tests::life", "pool::tests::hostile", "local::tests"];
     let tests = quietly("tests of the core as small boards have it", cargo(&small).args(parts));
-    shell::all_of(vec![tests, each_feature("agent-core"), no_alloc()])
+    let in_c = ["test", "--package", "agent-core", "--lib", "--locked", "--features", "beside-updates"];
+    let parts = ["--quiet", "--", "agent::tests::watch", "agent::tests::download", "agent::tests::catalog"];
+    let in_c = quietly("tests of the core as the library for C has it", cargo(&in_c).args(parts));
+    shell::all_of(vec![tests, in_c, each_feature("agent-core"), no_alloc()])
 }
 
 pub(super) fn quietly(title: &str, command: &mut Command) -> Result<()> {

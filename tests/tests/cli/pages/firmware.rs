@@ -12,6 +12,7 @@ const ESP_IDF: &str = "the test `esp_idf` does the same with stand-ins";
 const NO_ESP_IDF: &str = "no registry has ESP-IDF";
 const ESPHOME: &str = "the test `esphome` does the same on the platform host";
 const PICO_SDK: &str = "the test `pico_sdk` does the same with an emulated board";
+const PICO_UPDATES: &str = "the test `pico_sdk_updates` does the same with an emulated board";
 
 pub const PARTS: &[Part] = &[
     Part {
@@ -59,6 +60,9 @@ pub const PARTS: &[Part] = &[
             ("lictor device setup", Skips(PICO_SDK)),
             ("dig", Skips(PICO_SDK)),
             ("lictor device setup", Skips(PICO_SDK)),
+            ("lictor device update", Skips(PICO_UPDATES)),
+            ("static bool", Skips(PICO_UPDATES)),
+            ("lictor device set", Skips(PICO_UPDATES)),
             ("#include", Skips(PICO_SDK)),
         ],
     },

@@ -9,7 +9,7 @@ use std::{path::Path, process::Command};
 use crate::shell;
 
 /// The long tests that are due after any change of product code. All others are only due for a new version.
-pub const TESTS: [&str; 22] = [
+pub const TESTS: [&str; 23] = [
     // The main job.
     "alerts",
     "board_histories",
@@ -35,6 +35,7 @@ pub const TESTS: [&str; 22] = [
     "board_updates",
     "boot_loader",
     "esp32",
+    "pico_sdk_updates",
     "secure_updates",
 ];
 

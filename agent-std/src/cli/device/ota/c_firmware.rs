@@ -16,6 +16,9 @@ use crate::cli::device::cable::firmware::{self, has_symbol};
 const MAX_FILES: usize = 16;
 /// The end of the stem of a file for the second slot.
 const SECOND: &str = ".second";
+/// Symbols that all projects of these SDKs have.
+const ESP_IDF_SYMBOL: &str = "app_main";
+const PICO_SDK_SYMBOL: &str = "__flash_binary_end";
 
 /// The SDKs for which the library has a component.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,7 +44,7 @@ impl Sdk {
         match self {
             Sdk::Pico => {
                 "It needs the boot loader by cable once: hold BOOTSEL, plug it in, and run \
-                 `lictor device set NAME -cable -chip=rp2040 -firmware=FILE.elf`"
+                 `lictor device set NAME -cable -chip=rp2040 -firmware=FILE.elf -update-key=cluster`"
             }
             Sdk::EspIdf => {
                 "It needs this firmware, the boot loader and the partition table by cable once: run `idf.py flash`"
@@ -121,7 +124,8 @@ impl CFirmware {
     }
 
     fn is_in_c(&self) -> bool {
-        has_symbol(&self.bytes, "lictor_poll") || has_symbol(&self.bytes, "app_main") || takes_updates_in_c(&self.bytes)
+        let symbols = ["lictor_poll", ESP_IDF_SYMBOL, PICO_SDK_SYMBOL];
+        symbols.iter().any(|symbol| has_symbol(&self.bytes, symbol)) || takes_updates_in_c(&self.bytes)
     }
 
     /// The kind of board that it is for.
@@ -146,9 +150,9 @@ impl CFirmware {
         let has = |symbol| has_symbol(&self.bytes, symbol) || has_symbol(&program, symbol);
         if has("_ZN7esphome3AppE") {
             "ESPHome has its own updates"
-        } else if has("app_main") {
+        } else if has(ESP_IDF_SYMBOL) {
             "It was built with ESP-IDF: set CONFIG_LICTOR_UPDATES=y, and call lictor_esp_start"
-        } else if has("__flash_binary_end") {
+        } else if has(PICO_SDK_SYMBOL) {
             "Add lictor_pico_updates(TARGET) to CMakeLists.txt, and call lictor_pico_run or lictor_pico_start"
         } else {
             "Firmware in C must link liblictor_ota.a, and call lictor_updates. For firmware in Rust, pass its ELF file"
