@@ -1,23 +1,32 @@
 /* The board behind esp_idf.h. Its current directory has the files `flash`, `ram` and `nvs-KEY`, and `nvs-is-full` if NVS is to
  * fail. The environment has the address that DHCP gives in LEASE, the firmware's version in VERSION, and the reason of the
  * reset in RESET. Each Wi-Fi network in reach is a file `wifi-NAME` with its password, and gives no address if there is a file
- * `no-dhcp-NAME`. The first attempt to join fails. CRASH makes the first run crash: see `crash`. */
+ * `no-dhcp-NAME`. The first attempt to join fails. Each word in CRASH makes one run crash: see `crash`.
+ *
+ * The version in the running slot's image replaces VERSION. The version `crashes` has an exception, and `hangs` never reaches
+ * app_main. The clock of `hangs` starts just before the end of a trial. */
 #define _DEFAULT_SOURCE
-#include "esp_idf.h"
-
 #include <arpa/inet.h>
+#include <fcntl.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <time.h>
 #include <unistd.h>
+
+#include "board.h"
+#include "lictor_ota.h"
 
 enum { FLASH_SIZE = 4 << 20, TABLE = 0x8000 };
 
 void app_main(void);
 extern char __start_noinit[], __stop_noinit[];
 static char **arguments;
+static const char *version;
+/* What CLOCK_MONOTONIC shows when esp_timer_get_time is 0. */
+static int64_t zero_microseconds;
 
 static size_t read_file(const char *path, void *bytes, size_t size) {
     FILE *file = fopen(path, "rb");
@@ -67,7 +76,7 @@ void esp_fill_random(void *bytes, size_t size) {
 
 const esp_app_desc_t *esp_app_get_description(void) {
     static esp_app_desc_t description;
-    snprintf(description.version, sizeof description.version, "%s", getenv("VERSION"));
+    snprintf(description.version, sizeof description.version, "%s", version);
     memcpy(description.app_elf_sha256, description.version, sizeof description.version);
     return &description;
 }
@@ -75,12 +84,12 @@ const esp_app_desc_t *esp_app_get_description(void) {
 static void reset(const char *reason) {
     write_file("ram", __start_noinit, (size_t)(__stop_noinit - __start_noinit));
     setenv("RESET", reason, 1);
-    unsetenv("CRASH");
     execv(arguments[0], arguments);
     abort();
 }
 
 void esp_restart(void) { reset("3"); }
+void esp_restart_noos(void) { reset("3"); }
 uint32_t esp_get_minimum_free_heap_size(void) { return 123456; }
 
 /* The test's link command puts the IRAM at 0x40380000. The stack is at the end of the RAM, and has one return address. */
@@ -93,9 +102,11 @@ void __real_esp_panic_handler(panic_info_t *info) {
     reset(g_twdt_isr ? "6" : info->exception == PANIC_EXCEPTION_IWDT ? "5" : "4");
 }
 
-/* Enters the panic handler as ESP-IDF does for `exception`, `abort`, `task-watchdog` and `interrupt-watchdog`. */
+/* Enters the panic handler as ESP-IDF does for `exception`, `abort`, `task-watchdog` and `interrupt-watchdog`. The kind
+ * `restart` is the project's own esp_restart. */
 static void crash(const char *kind) {
     enum { STORE_ACCESS_FAULT = 7 };
+    if (!strcmp(kind, "restart")) esp_restart();
     const RvExcFrame frame = {.mepc = 0x40380100, .sp = (long)&dram[1], .mcause = STORE_ACCESS_FAULT, .mtval = 4};
     panic_info_t info = {.frame = &frame, .pseudo_excause = !strcmp(kind, "interrupt-watchdog")};
     info.exception = info.pseudo_excause ? PANIC_EXCEPTION_IWDT : PANIC_EXCEPTION_FAULT;
@@ -104,8 +115,19 @@ static void crash(const char *kind) {
     __wrap_esp_panic_handler(&info);
 }
 
+/* Crashes as the first word of CRASH says, and leaves the other words for the next runs. */
+static void crash_if_planned(void) {
+    char kind[32];
+    int length;
+    const char *plan = getenv("CRASH");
+    if (!plan || sscanf(plan, "%31s%n", kind, &length) != 1) return;
+    setenv("CRASH", plan + length, 1);
+    crash(kind);
+}
+
 struct timer {
     void (*run)(void *);
+    void *arg;
     uint64_t microseconds;
     atomic_bool is_armed;
 };
@@ -114,13 +136,14 @@ static void *run_timer(void *arg) {
     struct timer *timer = arg;
     usleep((useconds_t)timer->microseconds);
     timer->is_armed = false;
-    timer->run(NULL);
+    timer->run(timer->arg);
     return NULL;
 }
 
 esp_err_t esp_timer_create(const esp_timer_create_args_t *given, esp_timer_handle_t *timer) {
     *timer = calloc(1, sizeof **timer);
     (*timer)->run = given->callback;
+    (*timer)->arg = given->arg;
     return ESP_OK;
 }
 
@@ -134,12 +157,12 @@ esp_err_t esp_timer_start_once(esp_timer_handle_t timer, uint64_t microseconds) 
 int64_t esp_timer_get_time(void) {
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
-    return now.tv_sec * 1000000 + now.tv_nsec / 1000;
+    return now.tv_sec * 1000000 + now.tv_nsec / 1000 - zero_microseconds;
 }
 
 int xTaskCreate(void (*run)(void *), const char *name, int stack, void *arg, int priority, void *handle) {
     esp_timer_handle_t task;
-    esp_timer_create(&(esp_timer_create_args_t){.callback = run}, &task);
+    esp_timer_create(&(esp_timer_create_args_t){.callback = run, .arg = arg}, &task);
     return esp_timer_start_once(task, 0) == ESP_OK;
 }
 
@@ -147,11 +170,13 @@ void vTaskDelay(int ticks) { usleep((useconds_t)ticks * 1000); }
 void vTaskDelete(void *task) { pthread_exit(NULL); }
 unsigned uxTaskGetStackHighWaterMark(void *task) { return 3240; }
 
-static _Alignas(esp_partition_t) uint8_t flash[FLASH_SIZE];
+uint8_t *flash;
 
 const esp_partition_t *esp_partition_find_first(int type, int subtype, const char *label) {
     for (const esp_partition_t *entry = (const void *)(flash + TABLE); entry->magic[0] == 0xaa; entry++) {
-        if (!strcmp(entry->label, label)) return entry;
+        if (type != ESP_PARTITION_TYPE_ANY && entry->type != type) continue;
+        if (subtype != ESP_PARTITION_SUBTYPE_ANY && entry->subtype != subtype) continue;
+        if (!label || !strcmp(entry->label, label)) return entry;
     }
     return NULL;
 }
@@ -160,6 +185,12 @@ esp_err_t esp_partition_mmap(const esp_partition_t *partition, size_t offset, si
                              esp_partition_mmap_handle_t *handle) {
     *out = flash + partition->address + offset;
     return offset + size <= partition->size ? ESP_OK : ESP_ERR_INVALID_ARG;
+}
+
+esp_err_t esp_partition_read(const esp_partition_t *partition, size_t offset, void *bytes, size_t size) {
+    if (offset + size > partition->size) return ESP_ERR_INVALID_ARG;
+    memcpy(bytes, flash + partition->address + offset, size);
+    return ESP_OK;
 }
 
 static bool has_nvs;
@@ -293,13 +324,24 @@ int __wrap_bind(int socket, const struct sockaddr_in *address, socklen_t size) {
     return __real_bind(socket, &own, size);
 }
 
-int main(int count, char **given) {
+/* This runs before the component's constructors. */
+__attribute__((constructor(101))) static void power_up(int count, char **given) {
     arguments = given;
     setvbuf(stdout, NULL, _IOLBF, 0);
-    read_file("flash", flash, sizeof flash);
+    flash = mmap(NULL, FLASH_SIZE, PROT_READ | PROT_WRITE, MAP_SHARED, open("flash", O_RDWR | O_CLOEXEC), 0);
+    if (flash == MAP_FAILED) abort();
     if (esp_reset_reason() != ESP_RST_POWERON) read_file("ram", __start_noinit, (size_t)(__stop_noinit - __start_noinit));
+    version = boot();
+    if (!version) version = getenv("VERSION");
+    zero_microseconds = esp_timer_get_time();
+    if (!strcmp(version, "hangs")) zero_microseconds -= (LICTOR_TRIAL_SECONDS - 1) * INT64_C(1000000);
+}
+
+int main(void) {
+    while (!strcmp(version, "hangs")) pause();
     app_main();
-    if (getenv("CRASH")) crash(getenv("CRASH"));
+    if (!strcmp(version, "crashes")) crash("exception");
+    crash_if_planned();
     /* As on the chip, other tasks go on. */
     pthread_exit(NULL);
 }

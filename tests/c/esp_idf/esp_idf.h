@@ -3,6 +3,7 @@
 #ifndef ESP_IDF_H
 #define ESP_IDF_H
 #include <pthread.h>
+#include <semaphore.h>
 #include <stdarg.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -43,6 +44,7 @@ typedef struct { char version[32]; uint8_t app_elf_sha256[32]; } esp_app_desc_t;
 esp_reset_reason_t esp_reset_reason(void);
 const esp_app_desc_t *esp_app_get_description(void);
 void esp_restart(void);
+void esp_restart_noos(void);
 void esp_system_abort(const char *why);
 void esp_fill_random(void *bytes, size_t size);
 esp_err_t esp_efuse_mac_get_default(uint8_t *mac);
@@ -63,35 +65,58 @@ typedef struct { panic_exception_t exception; const void *frame; bool pseudo_exc
 extern bool g_panic_abort;
 
 /* Tasks and timers */
-typedef pthread_mutex_t StaticSemaphore_t, *SemaphoreHandle_t;
-#define xSemaphoreCreateMutexStatic(room) (pthread_mutex_init(room, NULL), room)
-#define xSemaphoreTake(lock, ticks) pthread_mutex_lock(lock)
-#define xSemaphoreGive(lock) pthread_mutex_unlock(lock)
+typedef sem_t StaticSemaphore_t, *SemaphoreHandle_t;
+#define xSemaphoreCreateMutexStatic(room) (sem_init(room, 0, 1), room)
+#define xSemaphoreCreateBinaryStatic(room) (sem_init(room, 0, 0), room)
+#define xSemaphoreTake(semaphore, ticks) sem_wait(semaphore)
+#define xSemaphoreGive(semaphore) sem_post(semaphore)
+#define configMAX_PRIORITIES 25
 #define pdMS_TO_TICKS(ms) (ms)
 #define pdPASS 1
 int xTaskCreate(void (*run)(void *), const char *name, int stack, void *arg, int priority, void *handle);
 void vTaskDelay(int ticks);
 void vTaskDelete(void *task);
 unsigned uxTaskGetStackHighWaterMark(void *task);
-typedef struct { void (*callback)(void *); const char *name; } esp_timer_create_args_t;
+typedef struct { void (*callback)(void *); void *arg; const char *name; } esp_timer_create_args_t;
 typedef struct timer *esp_timer_handle_t;
 int64_t esp_timer_get_time(void);
 esp_err_t esp_timer_create(const esp_timer_create_args_t *arguments, esp_timer_handle_t *timer);
 esp_err_t esp_timer_start_once(esp_timer_handle_t timer, uint64_t microseconds);
 
 /* The flash */
-enum { ESP_PARTITION_TYPE_ANY, ESP_PARTITION_SUBTYPE_ANY, ESP_PARTITION_MMAP_DATA, NVS_READONLY, NVS_READWRITE };
+enum { ESP_PARTITION_TYPE_APP, ESP_PARTITION_TYPE_DATA, ESP_PARTITION_TYPE_ANY = 0xff };
+enum {
+    ESP_PARTITION_SUBTYPE_DATA_OTA = 0,
+    ESP_PARTITION_SUBTYPE_APP_OTA_0 = 0x10,
+    ESP_PARTITION_SUBTYPE_APP_OTA_1,
+    ESP_PARTITION_SUBTYPE_ANY = 0xff,
+};
+enum { ESP_PARTITION_MMAP_DATA, NVS_READONLY, NVS_READWRITE };
 typedef struct { uint8_t magic[2], type, subtype; uint32_t address, size; char label[16]; uint32_t flags; } esp_partition_t;
 typedef int esp_partition_mmap_handle_t, nvs_handle_t;
 const esp_partition_t *esp_partition_find_first(int type, int subtype, const char *label);
 esp_err_t esp_partition_mmap(const esp_partition_t *partition, size_t offset, size_t size, int memory, const void **out,
                              esp_partition_mmap_handle_t *handle);
+esp_err_t esp_partition_read(const esp_partition_t *partition, size_t offset, void *bytes, size_t size);
 esp_err_t nvs_flash_init(void);
 esp_err_t nvs_open(const char *name, int mode, nvs_handle_t *nvs);
 esp_err_t nvs_get_blob(nvs_handle_t nvs, const char *key, void *bytes, size_t *size);
 esp_err_t nvs_set_blob(nvs_handle_t nvs, const char *key, const void *bytes, size_t size);
 esp_err_t nvs_commit(nvs_handle_t nvs);
 void nvs_close(nvs_handle_t nvs);
+
+/* OTA updates */
+#define OTA_WITH_SEQUENTIAL_WRITES 0xfffffffe
+typedef uint32_t esp_ota_handle_t;
+typedef enum { ESP_OTA_IMG_NEW, ESP_OTA_IMG_PENDING_VERIFY, ESP_OTA_IMG_VALID, ESP_OTA_IMG_ABORTED = 4 } esp_ota_img_states_t;
+const esp_partition_t *esp_ota_get_running_partition(void);
+esp_err_t esp_ota_get_state_partition(const esp_partition_t *partition, esp_ota_img_states_t *state);
+esp_err_t esp_ota_begin(const esp_partition_t *partition, size_t size, esp_ota_handle_t *handle);
+esp_err_t esp_ota_write(esp_ota_handle_t handle, const void *bytes, size_t size);
+esp_err_t esp_ota_abort(esp_ota_handle_t handle);
+esp_err_t esp_ota_end(esp_ota_handle_t handle);
+esp_err_t esp_ota_set_boot_partition(const esp_partition_t *partition);
+esp_err_t esp_ota_mark_app_valid_cancel_rollback(void);
 
 /* The network */
 typedef struct interface esp_netif_t;

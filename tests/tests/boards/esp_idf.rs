@@ -1,5 +1,8 @@
 //! The project of `docs/esp-idf.md` with our component, on Linux. `tests/c/esp_idf` stands in for ESP-IDF.
 
+mod build_checks;
+mod updates;
+
 use std::{
     fmt::Write as _,
     fs,
@@ -24,9 +27,14 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// The headers of ESP-IDF that the component and the page include.
-const HEADERS: &str = "driver/gpio esp_app_desc esp_attr esp_err esp_event esp_log esp_mac esp_netif esp_partition \
-                       esp_private/panic_internal esp_random esp_system esp_timer esp_wifi freertos/FreeRTOS freertos/semphr \
-                       freertos/task nvs nvs_flash riscv/rvruntime-frames soc/soc";
+const HEADERS: &str = "driver/gpio esp_app_desc esp_attr esp_err esp_event esp_log esp_mac esp_netif esp_ota_ops \
+                       esp_partition esp_private/panic_internal esp_private/system_internal esp_random esp_system esp_timer \
+                       esp_wifi freertos/FreeRTOS freertos/semphr freertos/task nvs nvs_flash riscv/rvruntime-frames soc/soc";
+/// The files of the component that only `CONFIG_LICTOR_UPDATES` compiles.
+const UPDATE_SOURCES: [&str; 3] = ["slots.c", "trial.c", "updates.c"];
+const UPDATES_OPTION: &str = "CONFIG_LICTOR_UPDATES=y";
+/// The name that the component's build gives to the page's project.
+const PRODUCT: &str = "thermo-esp32c3";
 /// The symbols of ESP-IDF's linker script. `_etext` exists on Linux too.
 const SYMBOLS: &str =
     "-Wl,--defsym=_stext=_start,--defsym=_iram_text_start=0x40380000,--defsym=_iram_text_end=0x40390000";
@@ -37,7 +45,11 @@ const NEXT_PASSWORD: &str = "seven goats";
 /// A value of `esp_reset_reason_t` in the stand-ins.
 const SOFTWARE: &str = "3";
 
-/// The project, with the file `program`.
+/// The program of the page, and the same without [`UPDATES_OPTION`], as ESPHome builds the component.
+const PROGRAM: &str = "program";
+const WITHOUT_UPDATES: &str = "without-updates";
+
+/// The project, with both programs.
 static PROJECT: LazyLock<Project> = LazyLock::new(|| build().expect("the project compiles"));
 
 /// Returns `sdkconfig.h` with the defaults of the component, and the page's own values.
@@ -47,34 +59,51 @@ fn sdkconfig(kconfig: &str, own: &str) -> Result<String> {
     for option in kconfig.split("    config ").skip(1) {
         let name = format!("CONFIG_{}", option.lines().next().unwrap_or_default());
         let given = own.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix('='));
-        if let Some(value) = given.or_else(|| option.lines().find_map(|line| line.trim().strip_prefix("default "))) {
-            writeln!(header, "#define {name} {}", if value == "y" { "1" } else { value })?;
+        match given.or_else(|| option.lines().find_map(|line| line.trim().strip_prefix("default "))) {
+            None | Some("n") => {}
+            Some("y") => writeln!(header, "#define {name} 1")?,
+            Some(value) => writeln!(header, "#define {name} {value}")?,
         }
     }
     Ok(header)
 }
 
 fn build() -> Result<Project> {
-    let project = Project::new("esp-idf.md", None)?;
-    let component = project.path(ARCHIVE).join("esp-idf/lictor");
+    let project = Project::with_updates("esp-idf.md", None)?;
     for name in HEADERS.split(' ') {
         let path = project.path(&format!("sdk/{name}.h"));
         fs::create_dir_all(path.parent().ok_or("it is in a folder")?)?;
         fs::write(path, "#include \"esp_idf.h\"\n")?;
     }
-    let options = sdkconfig(&fs::read_to_string(component.join("Kconfig"))?, project.files("ini")[0])?;
-    fs::write(project.path("sdk/sdkconfig.h"), options)?;
     fs::write(project.path("thermo.c"), project.files("c")[0])?;
+    let options = project.files("ini")[0];
+    compile(&project, PROGRAM, options)?;
+    compile(&project, WITHOUT_UPDATES, &options.replace(UPDATES_OPTION, ""))?;
+    Ok(project)
+}
+
+/// Does the work of the component's `CMakeLists.txt`.
+fn compile(project: &Project, program: &str, options: &str) -> Result<()> {
+    let component = project.path(ARCHIVE).join("esp-idf/lictor");
+    fs::write(project.path("sdk/sdkconfig.h"), sdkconfig(&fs::read_to_string(component.join("Kconfig"))?, options)?)?;
+    let has_updates = options.contains(UPDATES_OPTION);
 
     let mut cc = Command::new("cc");
-    cc.args(["-Wall", "-Werror", "-pthread", "-Wl,--wrap=bind", "-Isdk", "-o", "program", "thermo.c"]);
-    cc.args(["-no-pie", SYMBOLS]);
-    cc.arg("-I").arg(source("esp_idf")).arg("-I").arg(component.join("include")).arg(source("esp_idf/esp_idf.c"));
-    let files = fs::read_dir(&component)?.flatten().map(|file| file.path());
-    cc.args(files.filter(|file| file.extension() == Some("c".as_ref()))).arg(component.join("port/sockets.c"));
-    cc.arg(project.path(ARCHIVE).join(format!("lib/linux-{}/liblictor.a", std::env::consts::ARCH)));
+    cc.args(["-Wall", "-Werror", "-pthread", "-Wl,--wrap=bind", "-Isdk", "-o", program, "thermo.c"]);
+    cc.args(["-no-pie", "-s", "-Wl,--gc-sections", SYMBOLS]).arg(format!("-DLICTOR_ESP_PRODUCT=\"{PRODUCT}\""));
+    cc.arg("-I").arg(source("esp_idf")).arg("-I").arg(component.join("include"));
+    cc.args([source("esp_idf/esp_idf.c"), source("esp_idf/ota.c"), component.join("port/sockets.c")]);
+    for file in fs::read_dir(&component)? {
+        let path = file?.path();
+        let is_left_out = !has_updates && UPDATE_SOURCES.iter().any(|name| path.ends_with(name));
+        if path.extension() == Some("c".as_ref()) && !is_left_out {
+            cc.arg(path);
+        }
+    }
+    let library = if has_updates { "liblictor_ota.a" } else { "liblictor.a" };
+    cc.arg(project.path(ARCHIVE).join(format!("lib/linux-{}/{library}", std::env::consts::ARCH)));
     output(cc.current_dir(project.path("")))?;
-    Ok(project)
+    Ok(())
 }
 
 /// Returns the page's partition table.
@@ -124,19 +153,23 @@ fn provisioned(cluster: &Cluster, settings: &Value) -> Result<TempDir> {
 }
 
 fn start(board: &Path, lease: IpAddr, environment: &[(&str, &str)]) -> Result<Process> {
-    let mut program = Command::new(PROJECT.path("program"));
+    start_program(PROGRAM, board, lease, environment)
+}
+
+fn start_program(name: &str, board: &Path, lease: IpAddr, environment: &[(&str, &str)]) -> Result<Process> {
+    let mut program = Command::new(PROJECT.path(name));
     program.current_dir(board).env("LEASE", lease.to_string()).env("VERSION", "1").envs(environment.iter().copied());
     Process::start("the board", program, &board.join("log"))
 }
 
-fn joins_and_obeys(flags: &[&str]) -> Result<()> {
+fn joins_and_obeys(program: &str, flags: &[&str]) -> Result<()> {
     let cluster = Cluster::set_up().start()?;
     let thermo = Thermo::on_next_host(&cluster);
     let folder = flashed(&partitions()?)?;
     let line = PROJECT.command("lictor device setup")?;
     let setup = PROJECT.start_setup(&cluster, line, &[flags, &["-port=/dev/null"]].concat(), folder.path())?;
     setup.wait_for_log("Waiting until", TIMEOUT)?;
-    let board = start(folder.path(), thermo.address, &[])?;
+    let board = start_program(program, folder.path(), thermo.address, &[])?;
     thermo.was_added_by(setup)?;
     thermo.has_started("1 power-on")?;
     thermo.node().wait_for_output("board", " rssi=-58 heap=123400 stack=7000")?;
@@ -154,18 +187,19 @@ fn joins_and_obeys(flags: &[&str]) -> Result<()> {
         "-- reset --",
     ])?;
     board.wait_for_log(&format!("joining home as {NAME}: 201"), TIMEOUT)?;
-    board.wait_for_log("lictor: the update keys in the settings are unused", TIMEOUT)?;
+    let has_unused_keys = board.log().contains("lictor: the update keys in the settings are unused");
+    wait::check(has_unused_keys == (program == WITHOUT_UPDATES), || board.log())?;
     wait::check(!board.log().contains("no effect") && !board.log().contains(WIFI_PASSWORD), || board.log())
 }
 
 #[test]
-fn the_project_joins_and_obeys() -> Result<()> {
-    joins_and_obeys(&[])
+fn the_project_joins_and_obeys_without_updates() -> Result<()> {
+    joins_and_obeys(WITHOUT_UPDATES, &[])
 }
 
 #[test]
 fn the_project_joins_and_obeys_as_a_remote_board() -> Result<()> {
-    joins_and_obeys(&["-remote"])
+    joins_and_obeys(PROGRAM, &["-remote"])
 }
 
 #[test]
@@ -177,12 +211,13 @@ fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()
     let folder = provisioned(&cluster, &settings)?;
 
     let unused = cluster.network.address(cluster.next_host());
-    let board = start(folder.path(), unused, &[])?;
+    let board = start_program(WITHOUT_UPDATES, folder.path(), unused, &[])?;
     thermo.has_started("1 power-on")?;
     board.wait_for_log("netmask 255.128.0.0\ngateway 127.0.0.3\nname server 127.0.0.4\ncountry DE\n", TIMEOUT)?;
     drop(board);
     for (version, reported) in [("1", "2 software"), ("2", "3 update"), ("2", "4 software")] {
-        let _board = start(folder.path(), unused, &[("RESET", SOFTWARE), ("VERSION", version)])?;
+        let _board =
+            start_program(WITHOUT_UPDATES, folder.path(), unused, &[("RESET", SOFTWARE), ("VERSION", version)])?;
         thermo.has_started(reported)?;
     }
     reports_crash(&thermo, folder.path(), "exception", "5 panic esp-idf", "store access fault at 0x00000004")?;
@@ -191,7 +226,7 @@ fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()
 
 /// Starts a board that crashes in the way `kind`, and waits for its next start and its report.
 fn reports_crash(thermo: &Thermo<'_>, folder: &Path, kind: &str, next_start: &str, cause: &str) -> Result<()> {
-    let _board = start(folder, thermo.address, &[("CRASH", kind), ("VERSION", "3")])?;
+    let _board = start_program(WITHOUT_UPDATES, folder, thermo.address, &[("CRASH", kind), ("VERSION", "3")])?;
     thermo.has_started(next_start)?;
     wait::until(cause, TIMEOUT, || {
         let said = thermo.obeys(&["crashes"])?;

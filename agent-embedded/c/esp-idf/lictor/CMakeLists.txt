@@ -10,13 +10,21 @@ endif()
 if(CONFIG_LICTOR_WIFI)
     list(APPEND sources wifi.c)
 endif()
+if(CONFIG_LICTOR_UPDATES)
+    list(APPEND sources slots.c trial.c updates.c)
+endif()
 idf_component_register(SRCS ${sources} INCLUDE_DIRS include
-                       PRIV_REQUIRES esp_app_format esp_driver_gpio esp_event esp_netif esp_partition esp_timer esp_wifi
-                                     lwip nvs_flash)
+                       PRIV_REQUIRES app_update esp_app_format esp_driver_gpio esp_event esp_netif esp_partition esp_timer
+                                     esp_wifi lwip nvs_flash)
 target_compile_definitions(${COMPONENT_LIB} PRIVATE LICTOR_LWIP)
 if(CONFIG_LICTOR_CRASHES)
     # The second option links the wrapper in any order of the libraries.
     target_link_libraries(${COMPONENT_LIB} INTERFACE "-Wl,--wrap=esp_panic_handler" "-u __wrap_esp_panic_handler")
+endif()
+if(CONFIG_LICTOR_UPDATES)
+    include("${COMPONENT_DIR}/updates.cmake")
+    # A trial must also end in a release that calls nothing of this component.
+    target_link_libraries(${COMPONENT_LIB} INTERFACE "-u lictor_esp_limit_trial")
 endif()
 
 # lwIP must know all members at once. It has room for 10 neighbours, and ESP-IDF has no setting for that.
@@ -25,7 +33,9 @@ idf_component_get_property(lwip lwip COMPONENT_LIB)
 target_compile_definitions(${lwip} PUBLIC ARP_TABLE_SIZE=${neighbours})
 
 set(library "${COMPONENT_DIR}/lib/liblictor.a")
-if(CONFIG_LICTOR_QUIET)
+if(CONFIG_LICTOR_UPDATES)
+    set(library "${COMPONENT_DIR}/lib/liblictor_ota.a")
+elseif(CONFIG_LICTOR_QUIET)
     set(library "${COMPONENT_DIR}/lib/liblictor_quiet.a")
 endif()
 if(NOT EXISTS "${library}")

@@ -14,6 +14,12 @@ enum { POLL_MS = 250 };
 /* The pause after a failed start. It is long because each attempt logs an error. */
 enum { RETRY_MS = 5000 };
 
+#if CONFIG_LICTOR_UPDATES
+#define BOARD LICTOR_ESP_PRODUCT
+#else
+#define BOARD "esp-idf-" CONFIG_IDF_TARGET
+#endif
+
 static lictor_config config;
 static void (*on_started)(void);
 static void *memory;
@@ -59,23 +65,29 @@ static esp_err_t start_network(void) {
     return ESP_OK;
 }
 
-/* Fills in what the project has left out. */
-static esp_err_t complete_config(void) {
+/* Fills in what the project has left out, apart from the settings and the saved state. It needs NVS. */
+static void complete_config(void) {
     static uint8_t mac[6];
-    esp_err_t error = config.settings || config.join ? ESP_OK : lictor_esp_map_settings(&config);
-    if (error != ESP_OK) return error;
-    /* NVS also has the project's data, so it is never erased here. */
-    error = nvs_flash_init();
-    if (error != ESP_OK) return lictor_esp_fail(error, "nvs_flash_init");
-    error = config.save ? ESP_OK : lictor_esp_use_nvs(&config);
-    if (error != ESP_OK) return error;
-
     const uint8_t reset = lictor_esp_reset_reason();
     if (!config.reset) config.reset = reset;
     if (!config.mac && esp_efuse_mac_get_default(mac) == ESP_OK) config.mac = mac;
-    if (!config.board) config.board = "esp-idf-" CONFIG_IDF_TARGET;
+    if (!config.board) config.board = BOARD;
     if (!config.firmware) config.firmware = esp_app_get_description()->version;
-    return ESP_OK;
+}
+
+/* Prepares all that does not need the network. */
+static esp_err_t prepare(void) {
+    const esp_err_t settings_error = config.settings || config.join ? ESP_OK : lictor_esp_find_settings(&config);
+    /* NVS also has the project's data, so it is never erased here. */
+    const esp_err_t nvs_error = nvs_flash_init();
+    if (nvs_error != ESP_OK) return lictor_esp_fail(nvs_error, "nvs_flash_init");
+    complete_config();
+#if CONFIG_LICTOR_UPDATES
+    /* A release that finds no settings must roll back, so this comes before their error is returned. */
+    lictor_esp_start_updates(&config);
+#endif
+    if (settings_error != ESP_OK) return settings_error;
+    return config.save ? ESP_OK : lictor_esp_use_nvs(&config);
 }
 
 esp_err_t lictor_esp_start(const lictor_config *given, void (*started)(void)) {
@@ -88,7 +100,7 @@ esp_err_t lictor_esp_start(const lictor_config *given, void (*started)(void)) {
 #if CONFIG_LICTOR_CRASHES
     lictor_esp_start_recording();
 #endif
-    esp_err_t error = complete_config();
+    esp_err_t error = prepare();
     if (error == ESP_OK) error = start_network();
     if (error != ESP_OK) return error;
 
@@ -102,7 +114,7 @@ esp_err_t lictor_esp_start(const lictor_config *given, void (*started)(void)) {
 
 esp_err_t lictor_esp_network(lictor_network *network) {
     lictor_config place = {0};
-    const esp_err_t error = lictor_esp_map_settings(&place);
+    const esp_err_t error = lictor_esp_find_settings(&place);
     if (error != ESP_OK) return error;
     return lictor_settings_network(place.settings, place.settings_size, network) == LICTOR_OK ? ESP_OK : ESP_ERR_INVALID_STATE;
 }

@@ -9,14 +9,28 @@
 #define NAMESPACE "lictor"
 enum { SETTINGS_SIZE = 1024 };
 
-esp_err_t lictor_esp_map_settings(lictor_config *config) {
+#if CONFIG_LICTOR_UPDATES
+/* A mapping would also cover otadata, which is in the same 64 KB. ESP-IDF 5.5 then logs an error whenever it reads that. */
+static esp_err_t open_settings(const esp_partition_t *partition, const void **settings) {
+    static uint8_t copy[SETTINGS_SIZE];
+    const esp_err_t error = esp_partition_read(partition, 0, copy, sizeof copy);
+    if (error == ESP_OK) *settings = copy;
+    return error;
+}
+#else
+static esp_err_t open_settings(const esp_partition_t *partition, const void **settings) {
+    esp_partition_mmap_handle_t mapping;
+    return esp_partition_mmap(partition, 0, SETTINGS_SIZE, ESP_PARTITION_MMAP_DATA, settings, &mapping);
+}
+#endif
+
+esp_err_t lictor_esp_find_settings(lictor_config *config) {
     static const void *settings;
     if (!settings) {
-        esp_partition_mmap_handle_t mapping;
         const esp_partition_t *partition =
             esp_partition_find_first(ESP_PARTITION_TYPE_ANY, ESP_PARTITION_SUBTYPE_ANY, CONFIG_LICTOR_PARTITION);
         if (!partition) return lictor_esp_fail(ESP_ERR_NOT_FOUND, "the partition \"" CONFIG_LICTOR_PARTITION "\"");
-        const esp_err_t error = esp_partition_mmap(partition, 0, SETTINGS_SIZE, ESP_PARTITION_MMAP_DATA, &settings, &mapping);
+        const esp_err_t error = open_settings(partition, &settings);
         if (error != ESP_OK) return lictor_esp_fail(error, "the partition \"" CONFIG_LICTOR_PARTITION "\"");
     }
     config->settings = settings;
@@ -25,7 +39,7 @@ esp_err_t lictor_esp_map_settings(lictor_config *config) {
 }
 
 /* NVS keeps either the old or the new value in a power cut. */
-static esp_err_t store(const char *key, const void *bytes, size_t size) {
+esp_err_t lictor_esp_store(const char *key, const void *bytes, size_t size) {
     nvs_handle_t nvs;
     esp_err_t error = nvs_open(NAMESPACE, NVS_READWRITE, &nvs);
     if (error != ESP_OK) return error;
@@ -35,7 +49,7 @@ static esp_err_t store(const char *key, const void *bytes, size_t size) {
     return error;
 }
 
-static esp_err_t load(const char *key, void *bytes, size_t *size) {
+esp_err_t lictor_esp_load(const char *key, void *bytes, size_t *size) {
     nvs_handle_t nvs;
     esp_err_t error = nvs_open(NAMESPACE, NVS_READONLY, &nvs);
     if (error != ESP_OK) return error;
@@ -46,7 +60,7 @@ static esp_err_t load(const char *key, void *bytes, size_t *size) {
 
 static int save(const void *bytes, size_t size, void *arg) {
     (void)arg;
-    const esp_err_t error = store("state", bytes, size);
+    const esp_err_t error = lictor_esp_store("state", bytes, size);
     if (error == ESP_OK) return LICTOR_OK;
     lictor_esp_fail(error, "saving the state in NVS");
     return LICTOR_SYSTEM;
@@ -55,7 +69,7 @@ static int save(const void *bytes, size_t size, void *arg) {
 esp_err_t lictor_esp_use_nvs(lictor_config *config) {
     static char saved[LICTOR_SAVED_SIZE];
     size_t size = sizeof saved;
-    const esp_err_t error = load("state", saved, &size);
+    const esp_err_t error = lictor_esp_load("state", saved, &size);
     /* A first start would overwrite the gossip keys that could not be read. */
     if (error != ESP_OK && error != ESP_ERR_NVS_NOT_FOUND) return lictor_esp_fail(error, "reading the state from NVS");
     config->saved = saved;
@@ -68,7 +82,7 @@ bool lictor_esp_firmware_is_new(void) {
     const uint8_t *own = esp_app_get_description()->app_elf_sha256;
     uint8_t last[8];
     size_t size = sizeof last;
-    if (load("firmware", last, &size) == ESP_OK && memcmp(last, own, sizeof last) == 0) return false;
+    if (lictor_esp_load("firmware", last, &size) == ESP_OK && memcmp(last, own, sizeof last) == 0) return false;
     /* Otherwise every restart would count as an update. */
-    return store("firmware", own, sizeof last) == ESP_OK;
+    return lictor_esp_store("firmware", own, sizeof last) == ESP_OK;
 }

@@ -10,11 +10,16 @@
 #include "freertos/semphr.h"
 #include "parts.h"
 
-enum { REQUESTED = 0x72657175 };
+/* Values of `mark`: after `lictor device restart`, and after a restart for an update or a rollback. */
+enum { REQUESTED = 0x72657175, UPDATE = 0x75706474 };
 
 static SemaphoreHandle_t lock;
-/* REQUESTED after `lictor device restart`. */
+#if CONFIG_LICTOR_UPDATES
+/* The release in the other slot finds the mark only in RTC memory, where it has the same address. */
+static RTC_NOINIT_ATTR uint32_t mark;
+#else
 static __NOINIT_ATTR uint32_t mark;
+#endif
 
 /* Any task may call the library, also before lictor_esp_start. */
 __attribute__((constructor)) static void make_lock(void) {
@@ -49,8 +54,10 @@ void lictor_esp_restart(void *arg) {
     esp_restart();
 }
 
+void lictor_esp_expect_update(void) { mark = UPDATE; }
+
 uint8_t lictor_esp_reset_reason(void) {
-    const bool is_updated = lictor_esp_firmware_is_new();
+    const bool is_updated = lictor_esp_firmware_is_new() || mark == UPDATE;
     const bool is_requested = mark == REQUESTED;
     mark = 0;
     switch (esp_reset_reason()) {
