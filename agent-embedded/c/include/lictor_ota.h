@@ -57,7 +57,8 @@ typedef struct {
 } lictor_slots;
 
 /* Call it once, before lictor_start and early in main: earlier crashes are not counted. It takes the update keys from the page of
- * settings in config, and the reason of the reset. slots is copied. If the device must roll back, it restarts in this call. */
+ * settings in config, and the reason of the reset. slots is copied. If the device must roll back, it restarts in this call.
+ * It takes 5 KB of stack. With updates, give lictor_poll 10 KB. */
 int lictor_updates(const lictor_config *config, const lictor_slots *slots);
 
 #ifdef __cplusplus

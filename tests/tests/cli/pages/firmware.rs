@@ -32,6 +32,8 @@ pub const PARTS: &[Part] = &[
             ("idf.py flash", Skips(NO_ESP_IDF)),
             ("lictor device setup", Skips(ESP_IDF)),
             ("dig", Skips(ESP_IDF)),
+            ("idf.py build", Skips(NO_ESP_IDF)),
+            ("lictor device update", Skips(ESP_IDF)),
         ],
     },
     Part {
