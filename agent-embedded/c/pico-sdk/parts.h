@@ -44,6 +44,10 @@ static inline bool lictor_pico_records_faults(void) { return false; }
 #ifdef LICTOR_PICO_PRODUCT
 #define LICTOR_PICO_BOARD LICTOR_PICO_PRODUCT
 
+/* updates/second_core.c */
+/* Whether the project has a second core, and has not launched it yet. */
+bool lictor_pico_awaits_second_core(void);
+
 /* updates/slots.c */
 int lictor_pico_start_updates(const lictor_config *config);
 
@@ -51,6 +55,7 @@ int lictor_pico_start_updates(const lictor_config *config);
 void lictor_pico_feed_trial(void);
 #else
 #define LICTOR_PICO_BOARD "pico-sdk-" PICO_BOARD
+static inline bool lictor_pico_awaits_second_core(void) { return false; }
 static inline int lictor_pico_start_updates(__unused const lictor_config *config) { return LICTOR_OK; }
 static inline void lictor_pico_feed_trial(void) {}
 #endif

@@ -2,6 +2,7 @@
 #include <string.h>
 
 #include "hardware/flash.h"
+#include "hardware/sync.h"
 #include "parts.h"
 #include "pico/flash.h"
 
@@ -48,8 +49,13 @@ static void replace(void *arg) {
 
 int lictor_pico_write_sector(uint32_t place, const void *bytes, size_t size) {
     struct sector sector = {place, bytes, size};
-    if (flash_safe_execute(replace, &sector, LOCKOUT_MS) != PICO_OK)
+    if (lictor_pico_awaits_second_core()) {
+        const uint32_t interrupts = save_and_disable_interrupts();
+        replace(&sector);
+        restore_interrupts(interrupts);
+    } else if (flash_safe_execute(replace, &sector, LOCKOUT_MS) != PICO_OK) {
         return lictor_pico_fail(LICTOR_SYSTEM, "cannot write the flash: the other core must call flash_safe_execute_core_init");
+    }
     return memcmp((const void *)(XIP_BASE + place), bytes, size) == 0 ? LICTOR_OK : LICTOR_SYSTEM;
 }
 

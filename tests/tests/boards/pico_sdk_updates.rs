@@ -136,6 +136,9 @@ fn a_remote_board_rolls_back_bad_releases() -> Result<()> {
     subject::built("agent-log", "lictor-defmt")?;
     let project = write_project()?;
     write_release(&project, "first", "NONE")?;
+    // The emulator has one core, so this is a project that has not launched its second one yet.
+    let with_two_cores = [project.files("cmake")[0], "target_link_libraries(thermo PRIVATE pico_multicore)"];
+    fs::write(project.path("CMakeLists.txt"), with_two_cores.join("\n"))?;
     let desk = Desk::new(project)?;
     let mut board = desk.add_kitchen_with(&["-remote"])?;
 

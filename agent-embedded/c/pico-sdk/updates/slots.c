@@ -75,5 +75,6 @@ int lictor_pico_start_updates(const lictor_config *config) {
         .save = save,
     };
     slots.saved = lictor_pico_load(LICTOR_PICO_UPDATE_RECORD, &slots.saved_size);
+    lictor_pico_wait_for_other_core();
     return lictor_updates(config, &slots);
 }

@@ -16,6 +16,10 @@ bool lictor_pico_is_on_trial(void);
 /* Makes the running slot the one that always starts. */
 int lictor_pico_write_boot_record(void);
 
+/* second_core.c */
+/* Gives a core that was just launched the time to allow writes to the flash. */
+void lictor_pico_wait_for_other_core(void);
+
 /* trial.c */
 void lictor_pico_end_trial(void);
 #endif
