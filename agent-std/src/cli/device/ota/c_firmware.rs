@@ -1,6 +1,9 @@
 //! Finds the images of firmware in C among the files that its SDK has written, and checks that it can be updated again.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use agent_embedded::update::{Layout, Product, takes_updates_in_c};
 use memchr::memmem;
@@ -14,6 +17,8 @@ use crate::cli::device::cable::firmware::{self, has_symbol};
 
 /// The most files of a directory that are read.
 const MAX_FILES: usize = 16;
+/// The longest time between the two images of one build.
+const ONE_BUILD: Duration = Duration::from_secs(600);
 /// The end of the stem of a file for the second slot.
 const SECOND: &str = ".second";
 /// Symbols that all projects of these SDKs have.
@@ -201,7 +206,8 @@ impl CFirmware {
 
     /// The image is ESP-IDF's own, so that a signature for Secure Boot stays valid. Also returns its chip.
     fn of_esp_idf(&self) -> Result<(Built, &'static str), String> {
-        let image = Self::read(&self.image_path()?)?;
+        let image =
+            Self::read(&if has_image_name(&self.path) { self.path.clone() } else { beside(&self.path, "bin")? })?;
         let chip = esp_image::chip_of_application(&image.bytes).ok_or_else(|| {
             in_file(&image.path, "it is not the image of an application for the ESP32-C3 or C6, such as build/NAME.bin")
         })?;
@@ -216,18 +222,22 @@ impl CFirmware {
 
     /// The images are sent as they are. The same one goes into both slots, unless there is a second one.
     fn of_own_slots(&self) -> Result<Built, String> {
-        let first = self.image_path()?;
+        // Nothing shows whether an image beside an ELF file was made from it.
+        if !has_image_name(&self.path) {
+            return Err(in_file(&self.path, "firmware with its own slots is sent as an image: pass its .bin file"));
+        }
+        let first = self.path.clone();
         let second = Some(first.with_extension("second.bin")).filter(|path| path.is_file());
+        if let Some(second) = second.as_ref().filter(|second| time_between(&first, second) > Some(ONE_BUILD)) {
+            let (first, second) = (first.display(), second.display());
+            return Err(format!("{first} and {second} were written over ten minutes apart. Build or copy both again"));
+        }
         let mut built = Built { images: Vec::new(), programs: Vec::new() };
         for path in [first].into_iter().chain(second) {
             built.images.push(Self::read(&path)?.bytes);
             built.programs.extend(Some(path.with_extension("elf")).filter(|path| path.is_file()));
         }
         Ok(built)
-    }
-
-    fn image_path(&self) -> Result<PathBuf, String> {
-        if has_image_name(&self.path) { Ok(self.path.clone()) } else { beside(&self.path, "bin") }
     }
 }
 
@@ -238,6 +248,11 @@ fn beside(path: &Path, extension: &str) -> Result<PathBuf, String> {
         true => Ok(other),
         false => Err(format!("{} is missing: a release of {} needs it", other.display(), path.display())),
     }
+}
+
+fn time_between(first: &Path, second: &Path) -> Option<Duration> {
+    let [first, second] = [first, second].map(|path| path.metadata().and_then(|file| file.modified()).ok());
+    Some(first?.duration_since(second?).unwrap_or_else(|earlier| earlier.duration()))
 }
 
 fn has_extension(path: &Path, extension: &str) -> bool {

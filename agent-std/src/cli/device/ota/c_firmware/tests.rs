@@ -65,12 +65,16 @@ fn the_image_of_esp_idf_is_sent_as_it_is() {
 fn firmware_with_its_own_slots_has_one_image_or_two() {
     let (image, second) = (marks("none"), [&marks("none")[..], b"2"].concat());
     let build = folder(&[("door.bin", &image), ("door.elf", &elf(&[(0, &image)])), ("old.bin", b"code")]);
-    assert_eq!(images(&build, "door.elf", None), Ok(vec![image.clone()]));
+    assert_eq!(images(&build, "door.bin", None), Ok(vec![image.clone()]));
+    assert_refused(images(&build, "door.elf", None), "pass its .bin file");
     assert_refused(images(&build, "old.bin", None), "could never be updated again");
     assert_refused(images(&build, "door.bin", Some("rp2040")), "does not name its chip");
     std::fs::write(build.path().join("door.second.bin"), b"code").unwrap();
-    assert_refused(images(&build, "", None), "could never be updated again");
+    assert_refused(images(&build, "door.bin", None), "could never be updated again");
     std::fs::write(build.path().join("door.second.bin"), &second).unwrap();
-    assert_eq!(images(&build, "", None), Ok(vec![image.clone(), second]));
+    assert_eq!(images(&build, "door.bin", None), Ok(vec![image.clone(), second]));
+    let file = std::fs::File::options().write(true).open(build.path().join("door.second.bin")).unwrap();
+    file.set_modified(std::time::SystemTime::now() - 2 * ONE_BUILD).unwrap();
+    assert_refused(images(&build, "door.bin", None), "over ten minutes apart");
     assert_refused(images(&folder(&[("a.bin", &image), ("b.bin", &image)]), "", None), "has several programs");
 }
