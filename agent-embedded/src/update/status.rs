@@ -31,7 +31,7 @@ pub enum Status {
     Unreadable,
     /// A state of later firmware.
     Unknown,
-    /// The release is downloaded, and the firmware delays the restart into it.
+    /// The release is downloaded, and the firmware delays restarts. It stays until that ends, also if the order is withdrawn.
     Waiting(u32),
 }
 

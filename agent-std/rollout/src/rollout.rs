@@ -158,9 +158,13 @@ impl Rollout {
             let metadata = boards.get(name).and_then(|board| board.metadata);
             metadata.is_some_and(|it| it.attempt.is_some() && !self.plan.goal.is_reached(&it))
         };
+        let is_waiting = |name: &str| {
+            let metadata = boards.get(name).and_then(|board| board.metadata);
+            metadata.is_some_and(|it| matches!(it.status, Status::Waiting(_)))
+        };
         self.states.retain(|name, state| match state {
             State::Skipped(_) => is_there(name),
-            State::Postponed => false,
+            State::Postponed => is_waiting(name),
             State::Done => !has_lost(name),
             _ => true,
         });

@@ -18,7 +18,7 @@ use site::Site;
 #[test]
 fn a_power_cut_in_any_callback_only_delays_the_update() -> Result<()> {
     /// One more than there are calls, from the first start to that after the confirmation.
-    const BOARDS: u8 = 16;
+    const BOARDS: u8 = 17;
     let site = Site::start()?;
     site.build("door", "second", "NONE")?;
     let add = |number: u8| site.add(number, &[], &[("cut", &number.to_string())]);
@@ -42,7 +42,7 @@ fn a_power_cut_in_any_callback_only_delays_the_update() -> Result<()> {
 
     // All boards have the next key, and take the next release.
     last.switch("cut", false)?;
-    has(&site.update(&format!("-canary={BOARDS} -key=next.key first.bin"), 0)?, "All boards have release 2: 16 of 16")
+    has(&site.update(&format!("-canary={BOARDS} -key=next.key first.bin"), 0)?, "All boards have release 2: 17 of 17")
 }
 
 #[test]
@@ -136,7 +136,9 @@ fn an_open_valve_delays_the_restart_and_all_watches_go_on() -> Result<()> {
     // An order that is withdrawn meanwhile is not carried out later.
     command.signal(Signal::INT)?;
     command.wait(TIMEOUT)?;
+    door.switch("valve", false)?;
     site.node(&door).wait_for_meta(&[("update", "")])?;
+    door.switch("valve", true)?;
     let mut command = site.start_update("second.bin", "second.log")?;
     site.node(&door).wait_for_meta(&[("update", "1 waiting")])?;
     assert_eq!(door.process.log().matches(" starts in slot ").count(), 1);

@@ -255,6 +255,10 @@ impl Updates {
         self.must_watch |= step == Step::Watch;
         self.must_restart |= matches!(step, Step::Restart(_));
         self.functions.set_crashes(self.updater.crash_register());
+        // The firmware runs before the restart, and must not open its valve then.
+        if self.must_restart && !is_delayed() {
+            self.begin_restart();
+        }
     }
 
     /// Passes the time to the updater, if that is due.

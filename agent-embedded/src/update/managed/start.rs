@@ -7,6 +7,7 @@
 //! | no | yes | try | our trial |
 //! | no | no | try | a trial that nothing would end, so we go back |
 //! | no | | keep | the power has failed just before the confirmation, so the trial was rolled back |
+//! | no | | return | the previous release was reset before it had confirmed itself, so the next crash loop tries it again |
 //! | no | | any other | a cable, or the project's own update |
 
 use super::{Intent, Managed, Saved, Sdk};
@@ -81,7 +82,12 @@ impl<S: Sdk> Managed<S> {
             _ if is_recorded => {}
             Intent::Try if is_on_trial => {
                 self.is_leaving = true;
-                return false;
+                // A release that cannot write this early could not end a crash loop later.
+                let is_saved = self.sdk.save(&self.saved.encode());
+                if !is_saved {
+                    log!(error, "this release cannot save the record of updates at its start: rolling back");
+                }
+                return !is_saved;
             }
             Intent::Try => {
                 log!(
@@ -99,8 +105,11 @@ impl<S: Sdk> Managed<S> {
                 self.saved.entry.record.key = old_key;
                 self.settle_in(slot, Spare::Tried);
             }
+            Intent::Return if self.saved.entry.annex.spare == Spare::CrashLoop => {
+                self.settle_in(slot, Spare::Previous(self.saved.contents[1 - slot].sum));
+            }
             Intent::None | Intent::Return => {
-                if self.saved.entry.annex.spare == Spare::NoRollback {
+                if matches!(self.saved.entry.annex.spare, Spare::Tried | Spare::NoRollback) {
                     self.forget_release(slot);
                 }
                 self.settle_in(slot, Spare::Unknown);

@@ -43,6 +43,8 @@ struct Board {
     /// The calls until the power fails.
     power: Option<usize>,
     crash_register: u32,
+    /// The only slot whose firmware can save.
+    saves_only_in: Option<usize>,
 }
 
 impl Board {
@@ -121,6 +123,15 @@ impl Board {
         panic!("it restarts for ever");
     }
 
+    /// Lets every start of release 1 crash.
+    fn crash_while_it_is_release_1(&mut self, starts: usize) {
+        for _ in 0..starts {
+            let (updater, step) = self.start(Reset::Watchdog);
+            let word = if step == Step::Wait { updater.crash_register() } else { 0 };
+            self.crash_register = if self.version() == 1 { word } else { 0 };
+        }
+    }
+
     fn flash_by_cable(&mut self, version: u8) {
         (self.slots[0], self.confirmed, self.tries) = (firmware(version), 0, false);
     }
@@ -153,7 +164,8 @@ impl Sdk for &mut Board {
     }
 
     fn save(&mut self, bytes: &[u8]) -> bool {
-        self.has_power().then(|| self.saved = bytes.to_vec()).is_some()
+        self.saves_only_in.is_none_or(|slot| slot == self.running)
+            && self.has_power().then(|| self.saved = bytes.to_vec()).is_some()
     }
 }
 
@@ -221,15 +233,36 @@ fn a_crash_loop_returns_to_the_previous_release_if_that_is_whole() {
     for (is_whole, version, crash_loop) in [(true, 0, Some(1)), (false, 1, None)] {
         let mut board = updated(BootLoader::EspIdf);
         board.slots[0][CHUNK] ^= u8::from(!is_whole);
-        for _ in 0..6 {
-            let (updater, step) = board.start(Reset::Watchdog);
-            board.crash_register = if step == Step::Wait { updater.crash_register() } else { 0 };
-        }
+        board.crash_while_it_is_release_1(6);
         assert_eq!(
             (board.says().crash_loop, board.says().release, board.version()),
             (crash_loop, version.into(), version)
         );
     }
+}
+
+#[test]
+fn a_power_cut_at_any_call_only_delays_the_end_of_a_crash_loop() {
+    for start in [BootLoader::Ours, BootLoader::EspIdf].map(updated) {
+        for calls in 1.. {
+            let mut board = Board { power: Some(calls), ..start.clone() };
+            board.crash_while_it_is_release_1(7);
+            let is_uncut = board.power.is_some_and(|left| left > 0);
+            board.power.take_if(|_| is_uncut);
+            board.crash_while_it_is_release_1(8);
+            assert_eq!((board.says().crash_loop, board.version(), board.confirmed), (Some(1), 0, 0), "{calls}");
+            if is_uncut {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_release_that_cannot_save_at_its_start_ends_its_trial() {
+    let mut board = Board { saves_only_in: Some(0), ..Board::new(BootLoader::Ours) };
+    board.follow(1, 1);
+    assert_eq!((board.says().status, board.version()), (Status::RolledBack(1), 0));
 }
 
 #[test]

@@ -315,6 +315,10 @@ impl<F: Storage> Updater<F> {
 
     /// There is no order that the board can obey now. Its last result stays, for `lictor device list`.
     fn on_no_order(&mut self) -> Step {
+        // By this status, `device update -follow` knows that another order would only wait again.
+        if matches!(self.status, Status::Waiting(_)) && self.is_restart_delayed {
+            return Step::Wait;
+        }
         self.phase = Phase::Listening;
         if self.is_on_trial() && self.expects_order {
             log!(warn, "the order for this trial was withdrawn: rolling back");

@@ -42,11 +42,11 @@ impl<F: Storage> Updater<F> {
             (Verdict::Try, _) if format < self.settings_format => {
                 self.report(Status::Refused(release, Refusal::CannotReadSettings))
             }
-            (Verdict::Try, Phase::Loaded { order: loaded }) if *loaded == bytes && self.is_restart_delayed => {
+            (Verdict::Try, Phase::Loaded { order: loaded }) if has_ticket(loaded, order) && self.is_restart_delayed => {
                 self.status = Status::Waiting(release);
                 Step::Wait
             }
-            (Verdict::Try, Phase::Loaded { order: loaded }) if *loaded == bytes => {
+            (Verdict::Try, Phase::Loaded { order: loaded }) if has_ticket(loaded, order) => {
                 self.slots.end_loading(format);
                 let probation = if self.reset.is_some() { Probation::Offered } else { Probation::Over };
                 match self.slots.begin_trial(release, order.attempt, probation) {
@@ -115,4 +115,9 @@ impl<F: Storage> Updater<F> {
             Phase::Backoff { order, failures: failures + 1, retry: BACKOFF.get(failures).map(|wait| now + *wait) };
         self.listen(now)
     }
+}
+
+/// Whether the release of an earlier order is that of `order`, whatever their attempts are.
+fn has_ticket(earlier: &OrderBytes, order: &Order<'_>) -> bool {
+    earlier.ends_with(order.ticket.bytes())
 }

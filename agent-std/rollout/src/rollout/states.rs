@@ -31,7 +31,7 @@ pub(crate) enum State {
     Done,
     /// It is left out, and that says nothing about the release.
     Skipped(String),
-    /// The same because its firmware has delayed the restart. It gets another turn in the next round.
+    /// The same because its firmware has delayed the restart. It gets another turn when it no longer does.
     Postponed,
     Failed(String),
     /// It has failed after it had kept what it got.

@@ -437,6 +437,8 @@ fn a_board_that_delays_its_restart_for_long_is_no_failure_and_gets_another_turn(
     let summary = fleet.finish();
     assert_eq!(summary.lines, ["b0: its firmware has delayed the restart for 30 minutes"]);
     assert_eq!((summary.done, summary.failed.len()), (1, 0));
+    assert!(!fleet.rollout.has_work(&fleet.boards), "it would hold the lock for as long as the valve is open");
+    fleet.says("b0", 16, Status::Idle);
     assert!(fleet.rollout.has_work(&fleet.boards));
     fleet.next_round();
     assert!(fleet.finish().is_success());
