@@ -33,6 +33,8 @@ pub enum Status {
     Unknown,
     /// The release is downloaded, and the firmware delays restarts. It stays until that ends, also if the order is withdrawn.
     Waiting(u32),
+    /// Firmware in C could not save its record of updates at its start.
+    Unwritable,
 }
 
 /// Why a board refuses a release or settings.
@@ -94,6 +96,7 @@ const ROLLED_BACK: &str = "returned";
 const REFUSED: &str = "refused: ";
 const SETTINGS: &str = "settings";
 const UNREADABLE: &str = "cannot read its order";
+const UNWRITABLE: &str = "cannot write its flash";
 
 impl Refusal {
     /// Its text.
@@ -114,6 +117,7 @@ impl Status {
         match (subject.parse(), state) {
             _ if text.is_empty() => Status::Idle,
             _ if text == UNREADABLE => Status::Unreadable,
+            _ if text == UNWRITABLE => Status::Unwritable,
             (Ok(release), LOADING) => Status::Loading(release),
             (Ok(release), WAITING) => Status::Waiting(release),
             (Ok(release), DAMAGED) => Status::Damaged(release),
@@ -147,6 +151,7 @@ impl fmt::Display for Status {
             Status::SettingsRolledBack => write!(f, "{SETTINGS} {ROLLED_BACK}"),
             Status::SettingsRefused(why) => write!(f, "{SETTINGS} {REFUSED}{}", why.as_str()),
             Status::Unreadable => f.write_str(UNREADABLE),
+            Status::Unwritable => f.write_str(UNWRITABLE),
             Status::Unknown => f.write_str("unknown"),
         }
     }
@@ -183,6 +188,7 @@ mod tests {
             (Status::SettingsRefused(Refusal::EmergencyKey), "settings refused: changes emergency key"),
             (Status::SettingsRefused(Refusal::LacksGossipKey), "settings refused: lacks a gossip key"),
             (Status::Unreadable, "cannot read its order"),
+            (Status::Unwritable, "cannot write its flash"),
         ] {
             assert_eq!(status.to_string(), text);
             assert_eq!(Status::parse(text), status);

@@ -30,12 +30,13 @@ pub(crate) fn findings(node: &NodeView<'_>) -> Vec<Finding> {
         let kind = if crash_loop.is_some() { ProblemKind::CrashLoop } else { ProblemKind::Update };
         (kind, format!("release {bad} {why}, and was rolled back to {release}"))
     });
-    let unreadable = match status {
+    let obstacle = match status {
         _ if is_denied => Some(DENIED),
         Status::Unreadable => Some("it cannot read its orders for updates, and does not report why"),
+        Status::Unwritable => Some("it cannot write its flash, which updates need: `lictor device logs` says why"),
         _ => None,
     };
-    let all = [crashing, rolled_back, unreadable.map(|text| (ProblemKind::Update, text.to_owned()))];
+    let all = [crashing, rolled_back, obstacle.map(|text| (ProblemKind::Update, text.to_owned()))];
     all.into_iter().flatten().map(|(kind, text)| Finding::new(kind, node.name, text)).collect()
 }
 

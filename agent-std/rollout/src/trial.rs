@@ -140,7 +140,7 @@ impl Trial {
                 Verdict::Failed(format!("it reports: damaged, because {DENIED}"))
             }
             Progress::Damaged => Verdict::Failed(
-                "it reports: damaged. It could not read a chunk from the store, or its flash is worn out".to_owned(),
+                "it reports: damaged. It could not read a chunk from the store, or cannot write its flash: see `device logs`".to_owned(),
             ),
             Progress::Refused(Refusal::NotSigned) if metadata.everyday_key.is_some() => Verdict::OtherKeys,
             Progress::Refused(Refusal::OtherGossipKey) if board.has_other_token => {

@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use agent_tests::{
     Result,
     c_device::source,
-    cli::{Outcome, has, is_refused},
+    cli::{Cli, has, is_refused},
     keep_figures,
     pages::{blocks, has_lines},
     pico::Pico,
@@ -203,11 +203,8 @@ fn what_cannot_be_updated_stops_the_build_or_the_command() -> Result<()> {
         fs::write(project.path("CMakeLists.txt"), project.files("cmake")[0].replace(UPDATES, lines))?;
         build(&project, "pico")
     };
-    let sign = || {
-        let mut sign = std::process::Command::new(subject::Program::Lictor.program()?);
-        sign.args(["device", "sign", "-board=thermo-pico", "-release=1", "-key=key", "-out=1.update", "build"]);
-        Outcome::of(sign.current_dir(project.path("")))?.success()
-    };
+    let lictor = Cli::new(&subject::Program::Lictor.program()?, &project.path(""));
+    let sign = || lictor.run("device sign -board=thermo-pico -release=1 -key=key -out=1.update build");
     for (lines, why) in [
         ("lictor_pico_updates(thermo PRODUCT thermometer-of-the-hall)", "Choose another one"),
         ("pico_set_binary_type(thermo copy_to_ram)\nlictor_pico_updates(thermo)", "runs from the flash"),
@@ -221,6 +218,7 @@ fn what_cannot_be_updated_stops_the_build_or_the_command() -> Result<()> {
     fs::write(project.path("key"), "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")?;
     build_with(UPDATES)?;
     sign()?;
+    is_refused(lictor.run("device flash -chip=rp2040 -uf2=out.uf2 build/thermo.second.elf"), "only for OTA updates")?;
     let old = fs::read(project.path("build/thermo.second.elf"))?;
 
     let large = "const char table[1000 * 1024] = {1};\nint main(void) { return table[time_us_32() % sizeof table]; }";

@@ -26,6 +26,8 @@ pub(in crate::update) struct Opened<S> {
     pub entry: Entry,
     /// The board must restart at once, into the other slot.
     pub must_return: bool,
+    /// The record could not be saved.
+    pub is_unwritable: bool,
 }
 
 impl<S: Sdk> Opened<S> {
@@ -39,11 +41,9 @@ impl<S: Sdk> Opened<S> {
         storage.follow_settings(everyday_key);
         storage.follow_content(start);
         let must_return = storage.follow_boot_loader(start);
-        if found != Some(storage.saved) && !must_return {
-            // If this fails, the next start comes to the same result.
-            storage.sdk.save(&storage.saved.encode());
-        }
-        Opened { entry: storage.saved.entry, storage, must_return }
+        // If this fails, the next start comes to the same result.
+        let is_unwritable = found != Some(storage.saved) && !must_return && !storage.sdk.save(&storage.saved.encode());
+        Opened { entry: storage.saved.entry, storage, must_return, is_unwritable }
     }
 }
 

@@ -263,6 +263,9 @@ fn a_release_that_cannot_save_at_its_start_ends_its_trial() {
     let mut board = Board { saves_only_in: Some(0), ..Board::new(BootLoader::Ours) };
     board.follow(1, 1);
     assert_eq!((board.says().status, board.version()), (Status::RolledBack(1), 0));
+
+    let mut from_cable = Board { saves_only_in: Some(1), ..Board::new(BootLoader::Ours) };
+    assert_eq!(from_cable.says().status, Status::Unwritable);
 }
 
 #[test]

@@ -36,10 +36,11 @@ impl<S: Sdk> Updater<Managed<S>> {
     /// Reads the record and the settings. The number in a [`Step::Restart`] has no meaning for such a board.
     pub fn boot_managed(sdk: S, start: &ManagedStart<'_>) -> (Self, Step) {
         let keys = update_keys(start.settings);
-        let Opened { storage, entry, must_return } = Opened::new(sdk, start, &keys[0]);
+        let Opened { storage, entry, must_return, is_unwritable } = Opened::new(sdk, start, &keys[0]);
         let layout = Layout { slots: [0; 2], slot_len: start.room, records: [0; 2] };
         let mut updater = Updater::with_slots(Slots::with_entry(storage, layout, start.slot, entry), start.board, keys);
         updater.note_settings(start.settings);
+        updater.is_unwritable = is_unwritable;
         let must_restart = must_return
             || updater.note_start(start.reset, start.crash_register, updater.settings_format)
             // Nobody could confirm such a trial.

@@ -113,6 +113,8 @@ pub struct Updater<F> {
     was_denied: bool,
     /// Whether the firmware wants no restart now, so that no trial may begin. The driver sets it.
     pub is_restart_delayed: bool,
+    /// Whether the record could not be saved at the start.
+    is_unwritable: bool,
 }
 
 impl<F: NorFlash> Updater<F> {
@@ -170,6 +172,7 @@ impl<F: Storage> Updater<F> {
             is_denied: false,
             was_denied: false,
             is_restart_delayed: false,
+            is_unwritable: false,
             slots,
         };
         let releases = updater.slots.record.releases;
@@ -212,10 +215,16 @@ impl<F: Storage> Updater<F> {
         let (situation, annex) = (self.situation(), self.slots.annex);
         let [everyday_key, emergency_key] = situation.current_keys().map(KeyId::of);
         let is_unreadable = !self.is_on_trial() && self.unread.is_some_and(|(_, checks)| checks >= READ_CHECKS);
+        // While there is an order, the rollout needs the answer to it.
+        let is_unwritable = self.is_unwritable && matches!(self.phase, Phase::Listening);
         let other_if = |spare| (annex.spare == spare).then_some(situation.record.releases[1 - self.slot]);
         Metadata {
             release: situation.release(),
-            status: if is_unreadable { Status::Unreadable } else { self.status },
+            status: match self.status {
+                _ if is_unreadable => Status::Unreadable,
+                Status::Idle | Status::Damaged(_) if is_unwritable => Status::Unwritable,
+                status => status,
+            },
             settings_format: Some(format),
             protection: self.protection,
             attempt: Some(self.attempt),

@@ -8,9 +8,9 @@ use std::{
 use agent_base::text::hex;
 use agent_embedded::{
     provision::format_of,
-    update::{Product, format_read_by},
+    update::{Layout, Product, format_read_by},
 };
-use object::Object as _;
+use object::{Object as _, ObjectSymbol as _};
 use sha2::{Digest, Sha256};
 
 use crate::cli::{device::image::settings::has_second_wifi, input::bounded};
@@ -137,6 +137,17 @@ pub fn network(program: &[u8]) -> Option<Network> {
 /// Whether `program` is an ELF file with this symbol.
 pub fn has_symbol(program: &[u8], name: &str) -> bool {
     object::File::parse(program).is_ok_and(|elf| elf.symbol_by_name(name).is_some())
+}
+
+/// Whether `program` is a project of the Pico SDK that is linked for the second slot. A cable makes the first slot start.
+pub fn is_for_second_slot_of_pico_sdk(program: &[u8]) -> bool {
+    let second = super::uf2::FLASH.start as u64 + u64::from(Layout::RP2040.slots[1]);
+    has_symbol(program, "lictor_pico_link") && address_of(program, "__vectors") == Some(second)
+}
+
+/// Returns the value of a symbol, if `program` is an ELF file that has it.
+pub fn address_of(program: &[u8], name: &str) -> Option<u64> {
+    Some(object::File::parse(program).ok()?.symbol_by_name(name)?.address())
 }
 
 /// Checks that no source has changed between the builds of the `programs` for the two slots. `cargo run` only builds the first.

@@ -225,6 +225,9 @@ pub(crate) fn commands(context: &mut Context<'_>, request: &Request<'_>) -> Resu
                    the settings with -partition=lictor";
         return Err(wrong(why.to_owned()).into());
     }
+    if firmware::is_for_second_slot_of_pico_sdk(&program) {
+        return Err(wrong("it is only for OTA updates: flash the file without .second".to_owned()).into());
+    }
     let mut files = Files::new(context.input);
     let settings = request.settings.map(|path| files.read(path)).transpose()?;
     if let (Some(path), Some(bytes)) = (request.settings, &settings) {

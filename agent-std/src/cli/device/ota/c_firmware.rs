@@ -7,7 +7,6 @@ use std::{
 
 use agent_embedded::update::{Layout, Product, takes_updates_in_c};
 use memchr::memmem;
-use object::{Object as _, ObjectSymbol as _};
 
 use super::{
     esp_image,
@@ -265,7 +264,7 @@ fn is_second(path: &Path) -> bool {
 
 /// The number that the two ELF files from one build with the Pico SDK share.
 fn link_id(program: &[u8]) -> Option<u64> {
-    Some(object::File::parse(program).ok()?.symbol_by_name("lictor_pico_link")?.address())
+    firmware::address_of(program, "lictor_pico_link")
 }
 
 fn in_file(path: &Path, why: &str) -> String {
