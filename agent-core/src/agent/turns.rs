@@ -1,5 +1,8 @@
 //! Who gets the connection to the server next. It carries one call at a time, and the caller whose last call is the
 //! oldest goes first. Only a heartbeat that is due goes before all of them.
+//!
+//! The first sync keeps its turn until it registers the node, which reports the start. Otherwise a board that crashes on the value
+//! of a watched key would never say that it restarts.
 
 use super::Agent;
 use crate::time::{Duration, Instant};
@@ -82,7 +85,9 @@ impl Agent<'_> {
                 // These callers begin their calls themselves.
                 Caller::Watch | Caller::Queries | Caller::Search => return,
             }
-            self.turns.end(caller);
+            if caller != Caller::Sync || self.sync.has_started() {
+                self.turns.end(caller);
+            }
         }
     }
 

@@ -206,6 +206,11 @@ impl Sync {
         self.problem
     }
 
+    /// Whether the catalog has been read since the start.
+    pub(crate) fn has_started(&self) -> bool {
+        self.started
+    }
+
     /// Notes why a call has failed.
     pub(crate) fn set_problem(&mut self, problem: SyncProblem) {
         self.problem = Some(problem);

@@ -316,6 +316,16 @@ fn keys_are_only_read_after_a_change() {
 }
 
 #[test]
+fn the_start_is_reported_before_a_watched_value_can_crash_the_board() {
+    let mut site = Site::new(1);
+    site.command(Command::Watch { key: "a" });
+    site.run(10);
+    let methods = site.catalog.take_methods();
+    let [register, get] = ["Register", "Get"].map(|name| methods.iter().position(|method| method == name));
+    assert!(register.is_some() && register < get, "{methods:?}");
+}
+
+#[test]
 fn a_third_key_is_read_after_each_heartbeat() {
     let mut site = Site::idle();
     site.command(Command::Watch { key: "a" });
