@@ -210,6 +210,9 @@ impl CFirmware {
         let chip = esp_image::chip_of_application(&image.bytes).ok_or_else(|| {
             in_file(&image.path, "it is not the image of an application for the ESP32-C3 or C6, such as build/NAME.bin")
         })?;
+        if !esp_image::has_all_segments(&image.bytes) {
+            return Err(in_file(&image.path, "the file is truncated"));
+        }
         let program = Self::read(&self.path.with_extension("elf")).ok();
         let program = program.filter(|program| esp_image::is_made_from(&image.bytes, &program.bytes));
         if program.is_none() && image.path != self.path {

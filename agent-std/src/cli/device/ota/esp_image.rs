@@ -109,6 +109,16 @@ pub fn chip_of_application(image: &[u8]) -> Option<&'static str> {
     chips.into_iter().find(|(chip, _)| is_application && image[CHIP_ID..][..2] == [chip.id, 0]).map(|(_, name)| name)
 }
 
+/// Whether `image` has all the segments that its header counts, and a byte for their checksum.
+pub fn has_all_segments(image: &[u8]) -> bool {
+    let behind = |at: usize, _| {
+        let len = u32::from_le_bytes(*image.get(at..)?.get(4..)?.first_chunk()?);
+        at.checked_add(SEGMENT_HEADER)?.checked_add(len as usize)
+    };
+    let count = image.get(1).copied().unwrap_or_default();
+    (0..count).try_fold(DESCRIBED as usize - SEGMENT_HEADER, behind).is_some_and(|end| end < image.len())
+}
+
 /// Whether `image` has the hash of the ELF file `program`.
 pub fn is_made_from(image: &[u8], program: &[u8]) -> bool {
     image.get(DESCRIBED as usize..).and_then(|description| description.get(ELF_HASH))

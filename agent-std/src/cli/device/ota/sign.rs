@@ -30,7 +30,7 @@ pub(crate) const SPEC: Spec = Spec {
             board, and writes it into one file for `{cmd} device update`. That command signs by itself, unless the key is \
             on another computer. The ELF files are written beside the release: copy them with it, for `{cmd} device crashes`.\n\n\
             For a product of your own, -board is the name in its firmware, and DIRECTORY is the one into which cargo \
-            has built it. For firmware in C, it is the build directory, or the .elf or .bin file in it.\n\n\
+            has built it. For the Pico SDK and ESP-IDF, it is the build directory or the .elf file. For other firmware in C, it is the .bin file.\n\n\
             Release numbers must increase. To roll back, sign the old firmware with a new number.\n\n\
             $ {cmd} device sign -board=pico-w -release=17 -key=release.key -out=pico-w-17.update \
             target/firmware/pico-w\n\

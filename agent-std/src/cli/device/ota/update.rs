@@ -48,8 +48,8 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Updates the firmware of boards over the network (OTA)",
     usage: "[options] [FIRMWARE | FILE]",
     about: "Signs FIRMWARE with the cluster's key and the next release number, and rolls it out to all boards of its kind: first \
-            to one, then to two, four and so on. FIRMWARE is the ELF file, the .bin file of firmware in C, or the \
-            directory that it was built into. A FILE from \
+            to one, then to two, four and so on. FIRMWARE is the ELF file, or the directory that it was built into. \
+            For firmware in C with its own slots, it is the .bin file. A FILE from \
             `{cmd} device sign` is signed already.\n\n\
             A board keeps the release only if it is a member, and all its services and checks \
             are there and no worse than before. Otherwise it rolls back. Boards that have kept it are watched until \

@@ -46,17 +46,26 @@ fn each_output_of_the_pico_sdk_leads_to_both_slots() {
 fn the_image_of_esp_idf_is_sent_as_it_is() {
     let program = elf(&[(0x3c00_0020, &marks("esp-idf"))]);
     let mut image = vec![0; 288];
-    (image[0], image[12]) = (0xe9, 13);
+    (image[0], image[1], image[12]) = (0xe9, 1, 13);
     image[32..36].copy_from_slice(&0xabcd_5432_u32.to_le_bytes());
     image[176..208].copy_from_slice(&Sha256::digest(&program));
     image.extend(marks("esp-idf"));
+    let len = image.len() as u32 - 32;
+    image[28..32].copy_from_slice(&len.to_le_bytes());
+    image.extend([0; 16]);
     let merged = [&[0xe9; 64][..], &image].concat();
-    let build = folder(&[("door.elf", &program), ("door.bin", &image), ("merged-binary.bin", &merged)]);
+    let build = folder(&[
+        ("door.elf", &program),
+        ("door.bin", &image),
+        ("merged-binary.bin", &merged),
+        ("cut.bin", &image[..image.len() - 16]),
+    ]);
     for name in ["", "door.elf", "door.bin"] {
         assert_eq!(images(&build, name, None), Ok(vec![image.clone()]), "{name}");
     }
     assert_refused(images(&build, "door.bin", Some("esp32c3")), "was built for the esp32c6");
     assert_refused(images(&build, "merged-binary.bin", None), "not the image of an application");
+    assert_refused(images(&build, "cut.bin", None), "the file is truncated");
     std::fs::write(build.path().join("door.elf"), [&program[..], b"later"].concat()).unwrap();
     assert_refused(images(&build, "door.elf", None), "door.bin was not made from");
 }
