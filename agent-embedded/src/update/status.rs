@@ -33,7 +33,7 @@ pub enum Status {
     Unknown,
     /// The release is downloaded, and the firmware delays restarts. It stays until that ends, also if the order is withdrawn.
     Waiting(u32),
-    /// Firmware in C could not save its record of updates at its start.
+    /// Firmware in C has failed in its last write of a slot, or of its record of updates.
     Unwritable,
 }
 

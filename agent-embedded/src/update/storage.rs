@@ -53,6 +53,11 @@ pub trait Storage {
     /// Saves `entry`, and makes its slot the one that always starts. After a failure, the last entry still counts.
     fn confirm(&mut self, place: &Place, entry: &Entry) -> bool;
 
+    /// Whether the last write has failed, so that the board should say so without an order.
+    fn is_unwritable(&self) -> bool {
+        false
+    }
+
     /// Reads the other slot, and returns its checksum. `None`: it is blank, or cannot be read.
     fn check_other(&mut self, place: &Place) -> Option<u32> {
         Content::until_blank(place.layout.slot_len, |at, block| self.read_other(place, at, block)).map(|it| it.sum)

@@ -18,7 +18,7 @@ use site::Site;
 #[test]
 fn a_power_cut_in_any_callback_only_delays_the_update() -> Result<()> {
     /// One more than there are calls, from the first start to that after the confirmation.
-    const BOARDS: u8 = 17;
+    const BOARDS: u8 = 18;
     let site = Site::start()?;
     site.build("door", "second", "NONE")?;
     let add = |number: u8| site.add(number, &[], &[("cut", &number.to_string())]);
@@ -42,7 +42,7 @@ fn a_power_cut_in_any_callback_only_delays_the_update() -> Result<()> {
 
     // All boards have the next key, and take the next release.
     last.switch("cut", false)?;
-    has(&site.update(&format!("-canary={BOARDS} -key=next.key first.bin"), 0)?, "All boards have release 2: 17 of 17")
+    has(&site.update(&format!("-canary={BOARDS} -key=next.key first.bin"), 0)?, "All boards have release 2: 18 of 18")
 }
 
 #[test]

@@ -3,6 +3,7 @@
 #include "updates.h"
 
 #if LIB_PICO_MULTICORE
+#include "pico/flash.h"
 #include "pico/multicore.h"
 #include "pico/time.h"
 
@@ -33,6 +34,10 @@ void __wrap_multicore_launch_core1_raw(void (*entry)(void), uint32_t *stack, uin
 bool lictor_pico_awaits_second_core(void) { return !is_launched; }
 
 void lictor_pico_wait_for_other_core(void) {
+#if PICO_FLASH_ASSUME_CORE1_SAFE || LIB_FREERTOS_KERNEL
+    /* The SDK needs no such call then. */
+    return;
+#endif
     const absolute_time_t end = make_timeout_time_ms(INIT_MS);
     while (is_launched && !multicore_lockout_victim_is_initialized(!get_core_num()) && !time_reached(end)) sleep_ms(1);
 }

@@ -34,12 +34,29 @@ pub struct Managed<S> {
     saved: Saved,
     /// The next start is that of the other slot, because this one is on a trial of ours, or has prepared one.
     pub(super) is_leaving: bool,
+    /// The last write has failed.
+    is_unwritable: bool,
 }
 
 impl<S: Sdk> Managed<S> {
+    /// Saves the record again if this firmware has not yet shown that it can do that while it runs. What a project does after its
+    /// start may forbid writes, such as the second core of an RP2040.
+    pub(super) fn prove(&mut self) {
+        if let Saved { entry, intent: Intent::Prove, .. } = self.saved {
+            self.store(&entry, Intent::None);
+        }
+    }
+
+    /// Saves the record as it is.
+    fn store_again(&mut self) -> bool {
+        let Saved { entry, intent, .. } = self.saved;
+        self.store(&entry, intent)
+    }
+
     fn store(&mut self, entry: &Entry, intent: Intent) -> bool {
         let next = Saved { entry: *entry, intent, ..self.saved };
         let is_stored = self.sdk.save(&next.encode());
+        self.is_unwritable = !is_stored;
         if is_stored {
             self.saved = next;
         }
@@ -81,7 +98,8 @@ impl<S: Sdk> Storage for Managed<S> {
             *content = Content::default();
         }
         chunk.chunks(BLOCK).for_each(|block| content.add(block));
-        self.sdk.write(at, chunk)
+        self.is_unwritable = !self.sdk.write(at, chunk);
+        !self.is_unwritable
     }
 
     fn read_other(&mut self, place: &Place, at: u32, bytes: &mut [u8]) -> bool {
@@ -104,12 +122,17 @@ impl<S: Sdk> Storage for Managed<S> {
             return self.is_leaving;
         }
         if !self.attempt(entry, Intent::Keep { old_key: self.saved.entry.record.key }, S::confirm) {
+            self.is_unwritable = true;
             return false;
         }
         self.is_leaving = false;
         // If this fails, the next start makes up for it.
         self.store(entry, Intent::None);
         true
+    }
+
+    fn is_unwritable(&self) -> bool {
+        self.is_unwritable
     }
 
     fn check_other(&mut self, place: &Place) -> Option<u32> {

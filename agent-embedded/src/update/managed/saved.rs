@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 0 | 64 + 64 | a [`Record`] and its [`Annex`] |
 //! | 128 | 4 | `lcsd` |
-//! | 132 | 4 | the [`Intent`]: 0 none, 1 try, 2 keep, 3 return |
+//! | 132 | 4 | the [`Intent`]: 0 none, 1 try, 2 keep, 3 return, 4 prove |
 //! | 136 | 8 + 8 | length and checksum of the firmware in each slot |
 //! | 152 | 8 | the first bytes of the everyday key of the settings, which the key of the record replaces |
 //! | 160 | 32 | for the intent to keep, the record's key before that |
@@ -37,6 +37,8 @@ pub(super) enum Intent {
     Keep { old_key: [u8; 32] },
     /// To start the record's slot, which then confirms itself.
     Return,
+    /// Nothing. The firmware is from a cable, and has yet to show that it can save while it runs.
+    Prove,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,6 +57,7 @@ impl Saved {
             Intent::Try => (1, [0; 32]),
             Intent::Keep { old_key } => (2, old_key),
             Intent::Return => (3, [0; 32]),
+            Intent::Prove => (4, [0; 32]),
         };
         let ((record, annex), [first, second]) = (self.entry.encode(), self.contents);
         let words = [MARK, intent, first.len, first.sum, second.len, second.sum];
@@ -80,6 +83,7 @@ impl Saved {
             1 => Intent::Try,
             2 => Intent::Keep { old_key: *bytes[OLD_KEY..].first_chunk()? },
             3 => Intent::Return,
+            4 => Intent::Prove,
             _ => Intent::None,
         };
         Some(Saved {

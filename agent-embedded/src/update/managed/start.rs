@@ -26,8 +26,6 @@ pub(in crate::update) struct Opened<S> {
     pub entry: Entry,
     /// The board must restart at once, into the other slot.
     pub must_return: bool,
-    /// The record could not be saved.
-    pub is_unwritable: bool,
 }
 
 impl<S: Sdk> Opened<S> {
@@ -37,13 +35,15 @@ impl<S: Sdk> Opened<S> {
         if found.is_none() && start.saved.iter().any(|byte| ![0, 0xff].contains(byte)) {
             log!(warn, "the record of updates is damaged, and is ignored: a rotated signing key is lost");
         }
-        let mut storage = Managed { sdk, saved: found.unwrap_or_default(), is_leaving: false };
+        let mut storage = Managed { sdk, saved: found.unwrap_or_default(), is_leaving: false, is_unwritable: false };
         storage.follow_settings(everyday_key);
         storage.follow_content(start);
         let must_return = storage.follow_boot_loader(start);
-        // If this fails, the next start comes to the same result.
-        let is_unwritable = found != Some(storage.saved) && !must_return && !storage.sdk.save(&storage.saved.encode());
-        Opened { entry: storage.saved.entry, storage, must_return, is_unwritable }
+        if found != Some(storage.saved) && !must_return {
+            // If this fails, the next start comes to the same result.
+            storage.store_again();
+        }
+        Opened { entry: storage.saved.entry, storage, must_return }
     }
 }
 
@@ -64,7 +64,7 @@ impl<S: Sdk> Managed<S> {
         }
         let content = Content::until_blank(room, |at, block| self.sdk.read(slot, at, block));
         self.saved.contents[slot] = content.unwrap_or_default();
-        self.saved.intent = Intent::None;
+        self.saved.intent = Intent::Prove;
         self.forget_release(slot);
         self.settle_in(slot, Spare::Unknown);
     }
@@ -79,11 +79,12 @@ impl<S: Sdk> Managed<S> {
                     return false;
                 }
             }
+            Intent::Prove if is_recorded => return false,
             _ if is_recorded => {}
             Intent::Try if is_on_trial => {
                 self.is_leaving = true;
                 // A release that cannot write this early could not end a crash loop later.
-                let is_saved = self.sdk.save(&self.saved.encode());
+                let is_saved = self.store_again();
                 if !is_saved {
                     log!(error, "this release cannot save the record of updates at its start: rolling back");
                 }
@@ -108,7 +109,7 @@ impl<S: Sdk> Managed<S> {
             Intent::Return if self.saved.entry.annex.spare == Spare::CrashLoop => {
                 self.settle_in(slot, Spare::Previous(self.saved.contents[1 - slot].sum));
             }
-            Intent::None | Intent::Return => {
+            Intent::None | Intent::Return | Intent::Prove => {
                 if matches!(self.saved.entry.annex.spare, Spare::Tried | Spare::NoRollback) {
                     self.forget_release(slot);
                 }

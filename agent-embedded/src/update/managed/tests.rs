@@ -45,6 +45,7 @@ struct Board {
     crash_register: u32,
     /// The only slot whose firmware can save.
     saves_only_in: Option<usize>,
+    refuses_confirmation: bool,
 }
 
 impl Board {
@@ -160,7 +161,7 @@ impl Sdk for &mut Board {
     }
 
     fn confirm(&mut self) -> bool {
-        self.has_power().then(|| self.confirmed = self.running).is_some()
+        !self.refuses_confirmation && self.has_power().then(|| self.confirmed = self.running).is_some()
     }
 
     fn save(&mut self, bytes: &[u8]) -> bool {
@@ -266,6 +267,28 @@ fn a_release_that_cannot_save_at_its_start_ends_its_trial() {
 
     let mut from_cable = Board { saves_only_in: Some(1), ..Board::new(BootLoader::Ours) };
     assert_eq!(from_cable.says().status, Status::Unwritable);
+}
+
+#[test]
+fn firmware_that_can_only_write_at_its_start_says_so_after_every_start() {
+    let mut board = Board::new(BootLoader::Ours);
+    board.says();
+    board.saves_only_in = Some(1);
+    let after_first_read = |board: &mut Board| {
+        let (mut updater, _) = board.start(Reset::PowerOn);
+        assert_eq!(updater.on_managed_value(NOW, None), Step::Wait);
+        updater.metadata().status
+    };
+    assert_eq!([after_first_read(&mut board), after_first_read(&mut board)], [Status::Unwritable; 2]);
+    board.saves_only_in = None;
+    assert_eq!(after_first_read(&mut board), Status::Idle);
+}
+
+#[test]
+fn a_failed_confirmation_ends_the_trial_at_once() {
+    let mut board = Board { refuses_confirmation: true, ..Board::new(BootLoader::Ours) };
+    board.follow(1, 1);
+    assert_eq!((board.version(), board.says().everyday_key), (0, KeyId::of(&public(key(0)))));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::{Step, Updater};
+use super::{Phase, Step, Updater};
 use crate::{
     report::Reset,
     update::{
@@ -10,6 +10,7 @@ use crate::{
         managed::{Managed, Opened, Sdk},
         settings_trial::update_keys,
         slots::Slots,
+        storage::Storage as _,
     },
 };
 
@@ -36,11 +37,10 @@ impl<S: Sdk> Updater<Managed<S>> {
     /// Reads the record and the settings. The number in a [`Step::Restart`] has no meaning for such a board.
     pub fn boot_managed(sdk: S, start: &ManagedStart<'_>) -> (Self, Step) {
         let keys = update_keys(start.settings);
-        let Opened { storage, entry, must_return, is_unwritable } = Opened::new(sdk, start, &keys[0]);
+        let Opened { storage, entry, must_return } = Opened::new(sdk, start, &keys[0]);
         let layout = Layout { slots: [0; 2], slot_len: start.room, records: [0; 2] };
         let mut updater = Updater::with_slots(Slots::with_entry(storage, layout, start.slot, entry), start.board, keys);
         updater.note_settings(start.settings);
-        updater.is_unwritable = is_unwritable;
         let must_restart = must_return
             || updater.note_start(start.reset, start.crash_register, updater.settings_format)
             // Nobody could confirm such a trial.
@@ -50,14 +50,19 @@ impl<S: Sdk> Updater<Managed<S>> {
 
     /// Like [`on_value`](Self::on_value). An order for settings is refused.
     pub fn on_managed_value(&mut self, now: Duration, value: Option<&[u8]>) -> Step {
-        self.obey(now, value, |updater, order| match order {
+        if matches!(self.phase, Phase::Listening) && !self.is_leaving() {
+            self.slots.flash.prove();
+        }
+        let step = self.obey(now, value, |updater, order| match order {
             _ if updater.is_on_trial() => None,
             SettingsOrder::Try(parcel) => {
                 updater.attempt = parcel.attempt;
                 Some(updater.report(Status::SettingsRefused(Refusal::CableOnly)))
             }
             SettingsOrder::Keep(_) => None,
-        })
+        });
+        // The confirmation has failed, and the rollout need not wait for the end of the trial.
+        if self.is_on_trial() && self.slots.flash.is_unwritable() { Step::Restart(None) } else { step }
     }
 
     /// Whether the next start is that of the other slot. If such a restart has to wait, the updater must not be called meanwhile.

@@ -113,8 +113,6 @@ pub struct Updater<F> {
     was_denied: bool,
     /// Whether the firmware wants no restart now, so that no trial may begin. The driver sets it.
     pub is_restart_delayed: bool,
-    /// Whether the record could not be saved at the start.
-    is_unwritable: bool,
 }
 
 impl<F: NorFlash> Updater<F> {
@@ -172,7 +170,6 @@ impl<F: Storage> Updater<F> {
             is_denied: false,
             was_denied: false,
             is_restart_delayed: false,
-            is_unwritable: false,
             slots,
         };
         let releases = updater.slots.record.releases;
@@ -216,7 +213,7 @@ impl<F: Storage> Updater<F> {
         let [everyday_key, emergency_key] = situation.current_keys().map(KeyId::of);
         let is_unreadable = !self.is_on_trial() && self.unread.is_some_and(|(_, checks)| checks >= READ_CHECKS);
         // While there is an order, the rollout needs the answer to it.
-        let is_unwritable = self.is_unwritable && matches!(self.phase, Phase::Listening);
+        let is_unwritable = self.slots.flash.is_unwritable() && matches!(self.phase, Phase::Listening);
         let other_if = |spare| (annex.spare == spare).then_some(situation.record.releases[1 - self.slot]);
         Metadata {
             release: situation.release(),
@@ -328,7 +325,10 @@ impl<F: Storage> Updater<F> {
         if matches!(self.status, Status::Waiting(_)) && self.is_restart_delayed {
             return Step::Wait;
         }
-        self.phase = Phase::Listening;
+        // A whole download stays, so that the next order for it fits into a short pause between two delays.
+        if !matches!(self.phase, Phase::Loaded { .. }) {
+            self.phase = Phase::Listening;
+        }
         if self.is_on_trial() && self.expects_order {
             log!(warn, "the order for this trial was withdrawn: rolling back");
             return Step::Restart(None);

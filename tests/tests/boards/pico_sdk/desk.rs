@@ -11,7 +11,6 @@ use agent_tests::{
     peers::root,
     pico::{self, Pico},
     sdk::{Project, Thermo},
-    wait,
 };
 use serde_json::json;
 
