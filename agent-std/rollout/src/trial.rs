@@ -163,6 +163,7 @@ impl Trial {
             Status::Trial(release) if is_ours(release) => Progress::Trial,
             Status::RolledBack(release) if is_ours(release) => Progress::RolledBack,
             Status::Damaged(release) if is_ours(release) => Progress::Damaged,
+            Status::Unwritable if goal != Goal::Settings && metadata.attempt.is_some() => Progress::Damaged,
             Status::Refused(release, why) if is_ours(release) => Progress::Refused(why),
             // Older firmware says nothing if the trial was that of another order.
             Status::Idle if goal != Goal::Settings && self.is_confirmed => Progress::RolledBack,

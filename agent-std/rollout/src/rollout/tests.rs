@@ -443,3 +443,14 @@ fn a_board_that_delays_its_restart_for_long_is_no_failure_and_gets_another_turn(
     fleet.next_round();
     assert!(fleet.finish().is_success());
 }
+
+#[test]
+fn a_board_that_answers_that_it_cannot_write_fails_at_once() {
+    let mut fleet = Fleet::new(1, LIMITS);
+    fleet.obeys = false;
+    fleet.until_orders(1);
+    fleet.says("b0", 16, Status::Unwritable);
+    fleet.metadata("b0").attempt = Some(fleet.baselines["b0"].attempt);
+    assert!(fleet.finish().lines[0].contains("cannot write its flash"));
+    assert!(fleet.now < Duration::from_secs(10));
+}
