@@ -266,8 +266,8 @@ impl Poller {
                     _ => agent.handle_check(now, id, Health::Critical, "the firmware has no lictor_check with this ID"),
                 },
                 #[cfg(feature = "ota")]
-                // SAFETY: the lock is held.
                 Output::Event(Event::Watched { key, value, octets })
+                    // SAFETY: the lock is held.
                     if unsafe { ota::on_value(key, value, octets) } =>
                 {
                     // That has taken long, and a driver without interrupts must now get its turn at the network.
