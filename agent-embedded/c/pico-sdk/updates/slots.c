@@ -6,6 +6,7 @@
 
 static_assert(LICTOR_PICO_SETTINGS - 2 * FLASH_SECTOR_SIZE >= LICTOR_PICO_UPDATES_END,
               "the slots for OTA updates need a flash of at least 2 MB, and a LICTOR_PICO_SETTINGS of at least 0x1fd000");
+static_assert(LICTOR_PICO_STACK >= 10240, "OTA updates need a LICTOR_PICO_STACK of at least 10240");
 static_assert(LICTOR_CHUNK == FLASH_SECTOR_SIZE, "each chunk erases its own sector");
 
 #if LIB_PICO_BTSTACK_FLASH_BANK
