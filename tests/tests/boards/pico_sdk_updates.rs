@@ -21,8 +21,8 @@ use crate::pico_sdk::desk::{Desk, UPDATES, build};
 const TIMEOUT: Duration = Duration::from_secs(900);
 /// Other members wait 500 ms for the answer to a probe. The rest is for erasing two sectors, which takes no time in the emulator.
 const LONGEST_POLL_MS: u32 = 400;
-/// The manual asks for 10 KB with updates, of which interrupts need a part.
-const STACK: u32 = 9 * 1024;
+/// The library must not take more stack with updates than it may without them.
+const STACK: u32 = 8 * 1024;
 
 fn write_project() -> Result<Project> {
     let project = Project::with_updates("pico-sdk.md", Some("cortex-m0"))?;

@@ -198,13 +198,13 @@ pub fn wait_for_address() {
 /// # Safety
 /// The lock is held.
 #[inline(never)] // keeps this frame off the caller's stack
-pub unsafe fn on_value(key: &str, value: Option<&[u8]>, octets: u32) -> bool {
+pub unsafe fn on_value(key: &str, value: Option<&[u8]>, whole_len: u32) -> bool {
     // SAFETY: the caller's promise.
     let Some(updates) = unsafe { updates() }.filter(|updates| updates.key == key) else { return false };
     if !updates.is_frozen() {
         let uptime = updates.uptime();
         updates.updater.is_restart_delayed = is_delayed();
-        let step = updates.updater.on_managed_value(uptime, value.filter(|value| value.len() == octets as usize));
+        let step = updates.updater.on_managed_value(uptime, value.filter(|value| value.len() == whole_len as usize));
         updates.note(step);
     }
     true

@@ -18,12 +18,18 @@ const BACKOFF: [Duration; 3] = [Duration::from_secs(60), Duration::from_secs(600
 impl<F: Storage> Updater<F> {
     /// `None`: the board is on trial, and the order is for something else.
     pub(super) fn on_release_order(&mut self, now: Duration, order: &Order<'_>) -> Option<Step> {
-        let (release, format, bytes) = (order.ticket.release(), order.ticket.settings_format(), order.encode());
         if self.tries_settings() || self.is_on_trial() && order.attempt != self.attempt {
             return None;
         }
         self.attempt = order.attempt;
-        Some(match (self.situation().judge(order), &self.phase) {
+        let verdict = self.situation().judge(order);
+        Some(self.on_verdict(now, order, verdict))
+    }
+
+    #[inline(never)] // its buffers must not be on the stack while a signature is verified
+    fn on_verdict(&mut self, now: Duration, order: &Order<'_>, verdict: Verdict) -> Step {
+        let (release, format, bytes) = (order.ticket.release(), order.ticket.settings_format(), order.encode());
+        match (verdict, &self.phase) {
             (Verdict::Nothing, _) if self.is_on_trial() => Step::Wait,
             (Verdict::Nothing, _) => self.report(Status::Idle),
             (Verdict::Returned, _) => self.report(self.after_trial(release)),
@@ -31,7 +37,7 @@ impl<F: Storage> Updater<F> {
             (Verdict::Keep(next_key), _) => {
                 // If the flash is worn out, the trial ends without a confirmation.
                 if !self.slots.keep(next_key, Some(ImageId::of(order.ticket))) {
-                    return Some(Step::Wait);
+                    return Step::Wait;
                 }
                 log!(info, "release {} stays", release);
                 // A release may only fail when it starts as the confirmed one. That must show while the rollout watches, and
@@ -60,7 +66,7 @@ impl<F: Storage> Updater<F> {
             // The same order arrives again after each failed download.
             (Verdict::Try, Phase::Backoff { order: failed, .. }) if *failed == bytes => Step::Wait,
             (Verdict::Try, _) => self.load(now, bytes, 0),
-        })
+        }
     }
 
     /// Reads the order again if the release has only waited for the firmware.
